@@ -118,7 +118,7 @@ pub enum CliCommand {
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Explain {
         #[command(subcommand)]
-        what: Option<ExplainCommand>,
+        subcommand: Option<ExplainCommand>,
         /// Object to inspect.
         #[arg(value_name = "s3://BUCKET/KEY", required = true)]
         object: Option<String>,
@@ -319,7 +319,7 @@ pub enum ConfigCommand {
     #[command(args_conflicts_with_subcommands = true)]
     Show {
         #[command(subcommand)]
-        of: Option<ConfigShowCommand>,
+        role: Option<ConfigShowCommand>,
         #[command(flatten)]
         endpoint: AdminEndpoint,
     },

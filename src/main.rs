@@ -123,8 +123,10 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         CliCommand::Status { endpoint } => box_command(async move { cluster::show_status(&endpoint).await }),
         CliCommand::Node(member) => box_command(cluster::run_member_command("nodes", member)),
         CliCommand::Disk(member) => box_command(cluster::run_member_command("disks", member)),
-        CliCommand::Explain { what: Some(args), .. } => box_command(async move { check::explain_access(&args).await }),
-        CliCommand::Explain { what: None, object, endpoint } => {
+        CliCommand::Explain { subcommand: Some(args), .. } => {
+            box_command(async move { check::explain_access(&args).await })
+        }
+        CliCommand::Explain { subcommand: None, object, endpoint } => {
             box_command(async move { check::explain_object(&object.unwrap_or_default(), &endpoint).await })
         }
         CliCommand::Fsck { verify, repair, endpoint } => {

@@ -37,8 +37,8 @@ pub const SECRET_VARIABLES: [&str; 9] = [
 pub async fn run(command: ConfigCommand) -> Result<()> {
     match &command {
         ConfigCommand::Check(server) => check_server_settings(server).await,
-        ConfigCommand::Show { of: Some(role), .. } => show_server_settings(role),
-        ConfigCommand::Show { of: None, endpoint } => cluster::show_config(endpoint).await,
+        ConfigCommand::Show { role: Some(role), .. } => show_server_settings(role),
+        ConfigCommand::Show { role: None, endpoint } => cluster::show_config(endpoint).await,
         ConfigCommand::Set { name, value, confirmation, endpoint } if name == history::DEFAULT_WINDOW_SETTING => {
             history::set_default_window(endpoint, value, *confirmation).await
         }

@@ -8,7 +8,7 @@ use cairn_gateway::gateway::ConsoleOptions;
 use clap::Args;
 use serde::Deserialize;
 
-use super::read::text;
+use super::read::deserialize_from_str;
 use super::{ListenAddress, section};
 
 /// Where the console is served.
@@ -43,14 +43,14 @@ pub struct ConsoleArgs {
     ///
     /// Among the gateways behind one host name, set `off` on all or on none.
     #[arg(long, env = "CAIRN_CONSOLE", value_name = "on|off|ADDR", help_heading = section::CONSOLE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub console: Option<ConsolePort>,
 
     /// Serve the console only on this address, unless `--console` is `off`
     ///
     /// This is MinIO's spelling. It moves the default of `--rpc` to a free loopback port.
     #[arg(long, env = "CAIRN_CONSOLE_ADDRESS", value_name = "ADDR", help_heading = section::CONSOLE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub console_address: Option<ListenAddress>,
 
     /// S3 endpoint for shared links, as `https://HOST[:PORT]` [default: the console's host and the S3 port]
@@ -59,7 +59,7 @@ pub struct ConsoleArgs {
 
     /// Lifetime of a console login, 1s to 12h [default: 12h]
     #[arg(long, env = "CAIRN_CONSOLE_SESSION", value_name = "TIME", help_heading = section::CONSOLE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub console_session: Option<humantime::Duration>,
 
     /// Scopes that the console requests from the provider besides `openid` [default: profile,email]

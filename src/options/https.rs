@@ -63,7 +63,7 @@ pub struct HttpsArgs {
 
     /// Serve http-01 challenges on this address [default: tls-alpn-01 on the S3 port]
     #[arg(long, env = "CAIRN_ACME_HTTP", value_name = "ADDR", help_heading = section::TLS)]
-    #[serde(deserialize_with = "super::read::text")]
+    #[serde(deserialize_with = "super::read::deserialize_from_str")]
     pub acme_http: Option<super::ListenAddress>,
 }
 

@@ -5,7 +5,7 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
 
-use super::read::{size_or_default, text};
+use super::read::{deserialize_from_str, size_or_default};
 use super::{OnOff, section};
 
 /// Unresolved lease and read cache settings.
@@ -23,7 +23,7 @@ pub struct LeaseArgs {
     ///
     /// Raise it on every node to four times the slowest fsync of metadata. A failover takes about three times this long.
     #[arg(long, env = "CAIRN_ELECTION_TIMEOUT", value_name = "TIME", help_heading = section::STORAGE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     election_timeout: Option<humantime::Duration>,
 
     /// Memory for caching hot small objects and metadata; 0 disables the cache [default: 0]
@@ -32,7 +32,7 @@ pub struct LeaseArgs {
     /// objects that are read dozens of times a second and rarely written. It holds no listings, no bodies over 16 KiB,
     /// and nothing from a bucket with listeners or a leader with `--leases off`.
     #[arg(long, env = "CAIRN_READ_CACHE", value_name = "SIZE", help_heading = section::DATA_PATH)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     read_cache: Option<ByteSize>,
 }
 

@@ -9,7 +9,7 @@ use cairn_gateway::server::ServerLimits;
 use clap::Args;
 use serde::Deserialize;
 
-use super::read::{size_or_default, text};
+use super::read::{deserialize_from_str, size_or_default};
 use super::section;
 
 /// Longer than the two minutes for which Caddy keeps a connection, so that a proxy never reuses one that is closing.
@@ -41,21 +41,21 @@ pub struct LimitArgs {
     ///
     /// Larger requests get `RequestHeaderSectionTooLarge`.
     #[arg(long, env = "CAIRN_MAX_HEADER_SIZE", value_name = "SIZE", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     max_header_size: Option<ByteSize>,
 
     /// Maximum length of a request's path and query, 1KiB to 64KiB [default: 64KiB]
     ///
     /// Longer URLs get `InvalidURI`.
     #[arg(long, env = "CAIRN_MAX_URL_LENGTH", value_name = "SIZE", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     max_url_length: Option<ByteSize>,
 
     /// Maximum size of an S3 request's XML or policy document, 1KiB to 8MiB [default: 8MiB]
     ///
     /// An operation's own limit applies if it is lower. Larger documents get `MaxMessageLengthExceeded`.
     #[arg(long, env = "CAIRN_MAX_XML_SIZE", value_name = "SIZE", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     max_xml_size: Option<ByteSize>,
 
     /// Maximum nesting depth of XML elements, 4 to 16 [default: 16]
@@ -66,19 +66,19 @@ pub struct LimitArgs {
 
     /// How long a connection may take to send request headers, 1s to 1h [default: 1m]
     #[arg(long, env = "CAIRN_HEADER_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     header_timeout: Option<humantime::Duration>,
 
     /// How long a connection may idle between requests, 1s to 1h [default: --header-timeout if set, or 3m]
     #[arg(long, env = "CAIRN_IDLE_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     idle_timeout: Option<humantime::Duration>,
 
     /// How long a request body may stall, 1s to 1h [default: 1m]
     ///
     /// Also the total time allowed for an XML or policy document. Slower requests get `RequestTimeout`.
     #[arg(long, env = "CAIRN_BODY_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     body_timeout: Option<humantime::Duration>,
 }
 

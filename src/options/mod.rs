@@ -33,7 +33,7 @@ use serde::Deserialize;
 pub use self::address::local_address;
 use self::address::{ListenAddress, RpcListenAddress};
 pub use self::console::ConsolePort;
-use self::read::text;
+use self::read::deserialize_from_str;
 pub use self::settings::{LogFormat, OnOff, ProcessKind, ProcessSettings, TlsCertificates};
 
 /// Settings from one source (flags and environment, or the file). `None` defers to the next source.
@@ -48,26 +48,26 @@ pub struct SettingArgs {
     ///
     /// Sizes the pools, queues and caches. Too small a value is refused with the minimum.
     #[arg(long, env = "CAIRN_MEMORY", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub memory: Option<ByteSize>,
 
     /// Serve Prometheus metrics at `/metrics` on this address, without authentication
     #[arg(long, env = "CAIRN_METRICS", value_name = "ADDR")]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub metrics: Option<ListenAddress>,
 
     /// Length of a day for lifecycle rules and inventories, at least 1s [default: 24h]
     ///
     /// Shorten it only to try rules out. Use the same value on all nodes and gateways.
     #[arg(long, env = "CAIRN_LIFECYCLE_DAY", value_name = "TIME")]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub lifecycle_day: Option<humantime::Duration>,
 
     /// Address of the S3 endpoint [default: 127.0.0.1:9000]
     ///
     /// Also spelled `--address`. `:9000` listens on all IPv4 and IPv6 addresses, and port 0 picks a free port.
     #[arg(long, alias = "address", env = "CAIRN_LISTEN", value_name = "ADDR", help_heading = section::S3)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub listen: Option<ListenAddress>,
 
     /// Domains for virtual-hosted-style requests to `BUCKET.NAME` [default: localhost]
@@ -210,7 +210,7 @@ pub struct SettingArgs {
     ///
     /// It also does so with `--ready-file` and S3 on port 0, or if another of its addresses has port 9001.
     #[arg(long, env = "CAIRN_RPC", value_name = "ADDR", help_heading = section::CLUSTER)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub rpc: Option<RpcListenAddress>,
 
     /// Address at which other nodes and gateways reach this node [default: the address of --rpc]
@@ -252,7 +252,7 @@ pub struct SettingArgs {
     ///
     /// Each shard of a chunk needs its own disk. Read only when the cluster is formed. Change it later with `cairn config set redundancy`.
     #[arg(long, env = "CAIRN_REDUNDANCY", value_name = "SCHEME", help_heading = section::CLUSTER)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub redundancy: Option<StorageForm>,
 
     /// Rack of this node; copies of a chunk go to different racks where possible [default: default]
@@ -263,14 +263,14 @@ pub struct SettingArgs {
     ///
     /// Read only when the cluster is formed. Change it later with `cairn config set out-after`.
     #[arg(long, env = "CAIRN_OUT_AFTER", value_name = "TIME", help_heading = section::CLUSTER)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub out_after: Option<humantime::Duration>,
 
     /// Memory for RocksDB's block cache and write buffers, at least 8MiB [default: a share of --memory]
     ///
     /// All disks of the process share it. Write buffers take half, up to 128MiB, but at least 4MiB for each disk.
     #[arg(long, env = "CAIRN_CACHE", value_name = "SIZE", help_heading = section::STORAGE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub cache: Option<ByteSize>,
 
     /// Directories for the metadata and chunk indexes of new disks, such as one on each SSD [default: the data directory]
@@ -284,42 +284,42 @@ pub struct SettingArgs {
     /// Below it, requests that add data are refused. Deletes still work. Unless this is set, a disk under 10 GiB keeps a
     /// tenth of its size or 64 MiB, whichever is more, but at most a quarter. A value under 8 MiB is raised to that.
     #[arg(long, env = "CAIRN_RESERVE", value_name = "SIZE", help_heading = section::STORAGE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub reserve: Option<ByteSize>,
 
     /// Maximum bytes per second that this node copies for repair and rebalancing [default: no limit]
     ///
     /// Must be above 0. Rebuilding a shard counts its whole chunk. Set it if the network is slower than the disks.
     #[arg(long, env = "CAIRN_REPAIR_RATE", value_name = "SIZE", help_heading = section::STORAGE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub repair_rate: Option<ByteSize>,
 
     /// Time within which the space of deleted data is reclaimed, above 0 [default: 24h]
     ///
     /// Read only when the cluster is formed. Change it later with `cairn config set gc-grace`.
     #[arg(long, env = "CAIRN_GC_GRACE", value_name = "TIME", help_heading = section::STORAGE)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub gc_grace: Option<humantime::Duration>,
 
     #[command(flatten)]
     #[serde(flatten)]
-    pub reads: leases::LeaseArgs,
+    pub leases: leases::LeaseArgs,
 
     /// Maximum size of the chunks that objects are split into, 64KiB to 8MiB [default: 8MiB]
     #[arg(long, env = "CAIRN_CHUNK_SIZE", value_name = "SIZE", help_heading = section::DATA_PATH)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub chunk_size: Option<ByteSize>,
 
     /// Memory for request and response bodies in flight, at least 32MiB [default: a share of --memory]
     ///
     /// Half is for uploads, and half for responses and copies. If it is set, uploads borrow nothing from the caches.
     #[arg(long, env = "CAIRN_BODY_POOL", value_name = "SIZE", help_heading = section::DATA_PATH)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub body_pool: Option<ByteSize>,
 
     /// Memory for chunks that this gateway reads repeatedly, and new ones under 1 MiB; 0 disables the cache [default: a share of --memory without disks, otherwise 0]
     #[arg(long, env = "CAIRN_RECENT_CHUNKS", value_name = "SIZE", help_heading = section::DATA_PATH)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub recent_chunks: Option<ByteSize>,
 
     /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 16384]
@@ -340,7 +340,7 @@ pub struct SettingArgs {
     ///
     /// Averaged over `--body-timeout` for a request body, and over two minutes for a response.
     #[arg(long, env = "CAIRN_MIN_RATE", value_name = "SIZE", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub min_rate: Option<ByteSize>,
 
     /// Maximum requests per second per access key, on each gateway; 0 is unlimited [default: 0]
@@ -356,7 +356,7 @@ pub struct SettingArgs {
     ///
     /// Larger objects get `EntityTooLarge`.
     #[arg(long, env = "CAIRN_MAX_OBJECT_SIZE", value_name = "SIZE", help_heading = section::LIMITS)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub max_object_size: Option<ByteSize>,
 
     /// Maximum open multipart uploads per bucket; 0 is unlimited [default: 100000]
@@ -451,7 +451,7 @@ pub struct SettingArgs {
     ///
     /// Ten rotated files are kept.
     #[arg(long, env = "CAIRN_AUDIT_MAX_SIZE", value_name = "SIZE", help_heading = section::AUDIT)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub audit_max_size: Option<ByteSize>,
 
     /// Post the audit log to this URL as NDJSON
@@ -464,7 +464,7 @@ pub struct SettingArgs {
 
     /// Interval at which access logs are delivered to their target buckets [default: 5m]
     #[arg(long, env = "CAIRN_ACCESS_LOG_EVERY", value_name = "TIME", help_heading = section::AUDIT)]
-    #[serde(deserialize_with = "text")]
+    #[serde(deserialize_with = "deserialize_from_str")]
     pub access_log_every: Option<humantime::Duration>,
 
     #[command(flatten)]

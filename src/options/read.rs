@@ -113,14 +113,20 @@ pub(super) fn parse_object_ownership(configured: Option<&str>) -> Result<ObjectO
     configured.map_or(Ok(ObjectOwnership::default()), parse_name)
 }
 
-type OptionalText = Option<String>;
+/// The `ldap_*` settings, before validation.
+pub(super) struct LdapSettings {
+    pub url: Option<String>,
+    pub starttls: bool,
+    pub bind_dn: Option<String>,
+    pub user_base: Option<String>,
+    pub user_filter: Option<String>,
+    pub group_base: Option<String>,
+    pub group_filter: Option<String>,
+}
 
 /// Builds the LDAP configuration from the connection, user search and group search settings.
-pub(super) fn resolve_ldap(
-    (url, starttls, bind_dn): (OptionalText, bool, OptionalText),
-    (user_base, user_filter): (OptionalText, OptionalText),
-    (group_base, group_filter): (OptionalText, OptionalText),
-) -> Result<Option<LdapDirectory>> {
+pub(super) fn resolve_ldap(settings: LdapSettings) -> Result<Option<LdapDirectory>> {
+    let LdapSettings { url, starttls, bind_dn, user_base, user_filter, group_base, group_filter } = settings;
     let Some(url) = url else {
         let others = [bind_dn, user_base, user_filter, group_base, group_filter];
         ensure!(!starttls && others.iter().all(Option::is_none), "the other ldap_* settings require ldap_url");
@@ -169,7 +175,7 @@ pub(super) fn resolve_oidc(
 }
 
 /// Deserializes a TOML string with the same syntax as the flag, such as `"8MiB"` or `"24h"`.
-pub(super) fn text<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+pub(super) fn deserialize_from_str<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: std::str::FromStr,

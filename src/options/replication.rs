@@ -64,8 +64,13 @@ pub struct ReplicationArgs {
     pub replication_ca: Option<PathBuf>,
 }
 
-/// A target's name, its access key and secret key, and its session token.
-type TargetCredentials = (String, (String, String), Option<String>);
+/// The keys with which requests to one target are signed.
+struct TargetCredentials {
+    target: String,
+    access_key: String,
+    secret_key: String,
+    session_token: Option<String>,
+}
 
 impl ReplicationArgs {
     pub(super) fn or(self, other: Self) -> Self {
@@ -97,10 +102,10 @@ impl ReplicationArgs {
         let keys = self.load_keys(&names)?;
         let allowed = self.parse_allowed_buckets(&names)?;
         let build_link = |(name, url): (&str, &str)| {
-            let Some((_, keys, token)) = keys.iter().find(|(target_name, ..)| target_name == name) else {
+            let Some(credentials) = keys.iter().find(|credentials| credentials.target == name) else {
                 bail!("it has no keys: add `{name}=ACCESS_KEY:SECRET_KEY` to {KEYS_VARIABLE} or replication_key_file");
             };
-            let store = self.build_store(url, keys.clone())?.with_session_token(token.clone());
+            let store = self.build_store(url, credentials)?.with_session_token(credentials.session_token.clone());
             let buckets =
                 allowed.iter().filter(|(target_name, _)| *target_name == name).map(|(_, bucket)| (*bucket).to_owned());
             let buckets: Vec<String> = buckets.collect();
@@ -137,7 +142,7 @@ impl ReplicationArgs {
         Ok(allowed)
     }
 
-    fn build_store(&self, url: &str, keys: (String, String)) -> Result<RemoteStore> {
+    fn build_store(&self, url: &str, credentials: &TargetCredentials) -> Result<RemoteStore> {
         let Ok(mut base) = parse_url(url) else {
             bail!("its URL does not begin with http:// or https://, or is invalid")
         };
@@ -152,6 +157,7 @@ impl ReplicationArgs {
         let region = region.to_owned();
         base.set_query(None);
         let options = ConnectOptions { ca: self.replication_ca.clone(), ..ConnectOptions::default() };
+        let keys = (credentials.access_key.clone(), credentials.secret_key.clone());
         Ok(RemoteStore::with_client(build_http_client(&base, &options).context("replication_ca")?, base, keys, region))
     }
 }
@@ -173,10 +179,11 @@ fn read_keys(text: &str, names: &[&str], keys: &mut Vec<TargetCredentials>) -> R
         if let Some((name, token)) = line.split_once('=')
             && let Some(name) = name.trim().strip_suffix(".session_token")
         {
-            let Some((.., slot @ None)) = keys.iter_mut().find(|(target_name, ..)| target_name == name) else {
+            let credentials = keys.iter_mut().find(|credentials| credentials.target == name);
+            let Some(TargetCredentials { session_token: session_token @ None, .. }) = credentials else {
                 bail!("the session token on line {number} must follow its target's keys, once");
             };
-            *slot = Some(token.to_owned());
+            *session_token = Some(token.to_owned());
             continue;
         }
         let parts = line.split_once('=').and_then(|(name, pair)| Some((name, pair.split_once(':')?)));
@@ -186,10 +193,15 @@ fn read_keys(text: &str, names: &[&str], keys: &mut Vec<TargetCredentials>) -> R
         };
         ensure!(names.contains(&name), "the name on line {number} is not in replication_target");
         ensure!(
-            keys.iter().all(|(target_name, ..)| target_name != name),
+            keys.iter().all(|credentials| credentials.target != name),
             "the target on line {number} already has keys"
         );
-        keys.push((name.to_owned(), (access.to_owned(), secret.to_owned()), None));
+        keys.push(TargetCredentials {
+            target: name.to_owned(),
+            access_key: access.to_owned(),
+            secret_key: secret.to_owned(),
+            session_token: None,
+        });
     }
     Ok(())
 }

@@ -15,8 +15,8 @@ use cairn_storage::types::StorageForm;
 use serde::Deserialize;
 
 use super::read::{
-    normalize_domains, parse_networks, parse_object_ownership, resolve_certificates, resolve_ldap, resolve_oidc,
-    size_or_default,
+    LdapSettings, normalize_domains, parse_networks, parse_object_ownership, resolve_certificates, resolve_ldap,
+    resolve_oidc, size_or_default,
 };
 use super::{ConsolePort, SettingArgs, events, fallback};
 use crate::memory::MemorySettings;
@@ -173,7 +173,7 @@ impl SettingArgs {
             open_uploads: self.open_uploads.or(other.open_uploads),
             max_object_size: self.max_object_size.or(other.max_object_size),
             limits: self.limits.or(other.limits),
-            reads: self.reads.or(other.reads),
+            leases: self.leases.or(other.leases),
             audit_file: self.audit_file.or(other.audit_file),
             audit_max_size: self.audit_max_size.or(other.audit_max_size),
             audit_webhook: self.audit_webhook.or(other.audit_webhook),
@@ -280,7 +280,7 @@ impl SettingArgs {
         let rpc_settings = self.resolve_rpc()?;
         let tls = resolve_certificates(self.tls_certificate, self.tls_key, self.tls_self_signed.unwrap_or(false))?;
         let (tls, tls_options) = self.https.resolve(tls)?;
-        let lease_settings = self.reads.resolve()?;
+        let lease_settings = self.leases.resolve()?;
         let optional_bytes = |size: Option<_>| size.map(|size| size_or_default(Some(size), 0)).transpose();
         let settings = ProcessSettings {
             listen: self.listen.map_or(SocketAddr::from(([127, 0, 0, 1], 9000)), Into::into),
@@ -329,11 +329,15 @@ impl SettingArgs {
             object_ownership: parse_object_ownership(self.object_ownership.as_deref())?,
             oidc: resolve_oidc(self.oidc_issuer, self.oidc_client_id, self.oidc_claim)?,
             oidc_networks: parse_networks("oidc_network", &self.oidc_network.unwrap_or_default())?,
-            ldap: resolve_ldap(
-                (self.ldap_url, self.ldap_starttls == Some(OnOff::On), self.ldap_bind_dn),
-                (self.ldap_user_base, self.ldap_user_filter),
-                (self.ldap_group_base, self.ldap_group_filter),
-            )?,
+            ldap: resolve_ldap(LdapSettings {
+                url: self.ldap_url,
+                starttls: self.ldap_starttls == Some(OnOff::On),
+                bind_dn: self.ldap_bind_dn,
+                user_base: self.ldap_user_base,
+                user_filter: self.ldap_user_filter,
+                group_base: self.ldap_group_base,
+                group_filter: self.ldap_group_filter,
+            })?,
             chunk_size: size_or_default(self.chunk_size, 8 << 20)?,
             memory: MemorySettings {
                 total: optional_bytes(self.memory)?,

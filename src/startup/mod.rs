@@ -3,8 +3,10 @@
 mod banner;
 pub mod descriptors;
 mod first_start;
+mod limits;
 mod listeners;
 mod metrics;
+mod node_options;
 mod process;
 mod provision;
 mod readiness;
@@ -12,3 +14,4 @@ mod ready_file;
 mod rejoin;
 mod self_signed;
 pub mod serve;
+mod tls;

@@ -56,8 +56,12 @@ impl Provisioning {
         )?;
         let hooks = ServerHooks::default();
         let transport = InProcessTransport(GatewayService::new(gateway.clone(), hooks));
-        let keys = (root.access_key.as_str(), root.secret_key.as_str());
-        let client = RetryingClient::for_startup(Box::new(transport), keys, &gateway.settings().region)?;
+        let client = RetryingClient::for_startup(
+            Box::new(transport),
+            &root.access_key,
+            &root.secret_key,
+            &gateway.settings().region,
+        )?;
         let changes = converge(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });

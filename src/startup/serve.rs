@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::endpoint::ConnectOptions;
 use cairn_cli_common::shutdown::ShutdownSignal;
 use cairn_gateway::admin::export_metrics;
 use cairn_gateway::audit::{AuditDestinations, AuditLog};
@@ -15,18 +14,14 @@ use cairn_gateway::events::EventTargets;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::replication::{self, ReplicationSender, TargetLink};
 use cairn_gateway::server::tls::TlsTerminator;
-use cairn_gateway::server::{
-    ConnectionOptions, ServerHooks, ServerLimits, ServerPorts, StartupHandle, StartupOptions, serve_during_startup,
-};
+use cairn_gateway::server::{ServerHooks, ServerPorts, StartupHandle, StartupOptions, serve_during_startup};
 use cairn_gateway::sse::KmsKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::ClusterCredentials;
-use cairn_storage::descriptors;
 use cairn_storage::memory::{self, MemoryPart};
 use cairn_storage::node::{Node, NodeOptions, StartStageObserver};
 use cairn_storage::seal::Keyring;
 use cairn_storage::supervisor::tasks;
-use cairn_storage::types::ClusterSettings;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
@@ -34,19 +29,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::banner::{BannerEndpoints, SecretKeyLocation};
 use super::first_start::{MinioFirstStart, PathStyleServerUrl};
+use super::limits::{connection_options, http_limits, install_budgets};
+use super::node_options::build_node_options;
 use super::provision::Provisioning;
 use super::ready_file::ReadyFile;
 use super::rejoin::WrongClusterWatch;
 use super::self_signed::SelfSignedCertificate;
+use super::tls::{load_configured_tls, load_self_signed_tls, provisional_tls};
 use super::{banner, listeners, metrics, process, readiness};
 use crate::image::own_server;
 use crate::logging;
 use crate::memory::{DefaultMemoryBudget, ProcessRoles};
 use crate::options::{ConsolePort, ProcessSettings, TlsCertificates};
 use crate::secrets::credentials::{self, RootKeysFromEnv};
-
-/// Timeout for preparing the self-signed certificate, in case its disk hangs.
-const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a starting gateway tries to reach a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -153,7 +148,7 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     let has_saved_keys = node.root_credentials().0.is_some() && matches!(credentials::root_keys_from_env(), Ok(None));
     let _record = has_saved_keys.then(|| own_server::write_server_record(&directories, endpoints.certificate.clone()));
     let (gateway, replication_sender) =
-        build_gateway(node.client(), node.keyring(), &settings, (audit.clone(), events, named_keys, links))?;
+        build_gateway(node.client(), node.keyring(), &settings, audit.clone(), events, named_keys, links)?;
     // Report ready only after the banner is printed, because a script that waits for the health check and then reads
     // the output must find the credentials in it.
     let is_announced = Arc::new(AtomicBool::new(false));
@@ -258,7 +253,8 @@ async fn finish_startup_and_serve(
 }
 
 fn log_ready(endpoints: &BannerEndpoints, node: &Node) {
-    if node.root_credentials().1 {
+    let (_, is_generated) = node.root_credentials();
+    if is_generated {
         tracing::info!("generated the root user's keys, and saved them in root-credentials in the first directory");
     }
     tracing::info!(endpoint = endpoints.s3, "the server is ready");
@@ -280,7 +276,7 @@ fn render_banner(endpoints: &BannerEndpoints, node: &Node, directories: &[PathBu
 /// Runs a storage node, which serves only internal requests, until a shutdown signal arrives.
 ///
 /// # Errors
-/// As [`server`].
+/// As [`run_server`].
 pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettings) -> Result<()> {
     let (shutdown, metrics_handle) = process::start()?;
     install_budgets(&settings, ProcessRoles { serves_s3: false, disks: directories.len() })?;
@@ -351,7 +347,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     let client = client?;
     startup.report_work(LOADING_USERS_REASON);
     let (gateway, replication_sender) =
-        build_gateway(client.clone(), keyring, &settings, (audit.clone(), events, named_keys, links))?;
+        build_gateway(client.clone(), keyring, &settings, audit.clone(), events, named_keys, links)?;
     let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
     let hooks = ServerHooks {
         ready: {
@@ -405,12 +401,6 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     cluster_watch.restart_if_due(&shutdown).and(result)
 }
 
-fn connection_options(settings: &ProcessSettings) -> ConnectionOptions {
-    let mut options = ConnectionOptions::new(settings.limits.idle_timeout);
-    options.header_case = settings.compatibility.header_case;
-    options
-}
-
 /// Validates the keys, tokens and certificates that startup would read, without opening a port or a disk.
 ///
 /// # Errors
@@ -454,7 +444,10 @@ fn build_gateway(
     client: Client,
     keyring: Keyring,
     settings: &ProcessSettings,
-    (audit, events, named_keys, links): (AuditLog, EventTargets, KmsKeys, Vec<TargetLink>),
+    audit: AuditLog,
+    events: EventTargets,
+    named_keys: KmsKeys,
+    links: Vec<TargetLink>,
 ) -> Result<(Gateway, ReplicationSender)> {
     let data = DataSettings {
         chunk_size: settings.chunk_size,
@@ -508,110 +501,4 @@ fn build_gateway(
         .spawn(gateway.clone(), move |gateway| cairn_gateway::inventory::run_inventory_scheduler(gateway, day));
     tasks::HEALTH_METRICS.spawn((gateway.clone(), client.clone()), |(gateway, client)| export_metrics(gateway, client));
     Ok((gateway.clone(), ReplicationSender::start(gateway, client, links)))
-}
-
-/// Loads the configured certificates or sets up ACME. An invalid file fails startup before any other work begins.
-async fn load_configured_tls(settings: &ProcessSettings) -> Result<Option<Arc<TlsTerminator>>> {
-    match &settings.tls {
-        TlsCertificates::Files(files) => {
-            Ok(Some(TlsTerminator::load(files.clone(), &settings.tls_options).context("TLS")?))
-        }
-        TlsCertificates::Acme { order, ca } => {
-            let client = cairn_cli_common::endpoint::build_http_client(
-                &order.directory,
-                &ConnectOptions { ca: ca.clone(), ..ConnectOptions::default() },
-            );
-            let tls = TlsTerminator::from_acme(*order.clone(), client.context("acme_ca")?, &settings.tls_options);
-            Ok(Some(tls.await.context("TLS")?))
-        }
-        TlsCertificates::None | TlsCertificates::SelfSigned => Ok(None),
-    }
-}
-
-/// Returns the TLS configuration for the time before the node has started, when no certificate can be saved yet.
-async fn provisional_tls(directories: Vec<PathBuf>, settings: &ProcessSettings) -> Result<Arc<TlsTerminator>> {
-    let saved = tokio::task::spawn_blocking(move || SelfSignedCertificate::find_saved(&directories)).await?;
-    TlsTerminator::provisional(saved, &settings.tls_options).context("TLS")
-}
-
-/// Loads or creates the self-signed certificate. A hung disk delays this by at most `CERTIFICATE_TIMEOUT`.
-async fn load_self_signed_tls(
-    directories: Vec<PathBuf>,
-    settings: &ProcessSettings,
-) -> Result<(SelfSignedCertificate, Arc<TlsTerminator>)> {
-    let listen = settings.listen;
-    let domains = [&settings.domains[..], &settings.website_domains].concat();
-    let options = settings.tls_options.clone();
-    let prepare = move || {
-        let certificate = SelfSignedCertificate::load_or_create(&directories, listen, &domains)?;
-        let tls = TlsTerminator::load(vec![certificate.files.clone()], &options)?;
-        Ok((certificate, tls))
-    };
-    let result = tokio::time::timeout(CERTIFICATE_TIMEOUT, tokio::task::spawn_blocking(prepare)).await;
-    result.context("timed out accessing the directory of the TLS certificate")??
-}
-
-/// Installs the budgets for memory and file descriptors.
-fn install_budgets(settings: &ProcessSettings, process: ProcessRoles) -> Result<()> {
-    crate::memory::install_budget(&settings.memory, process)?;
-    // A default that is lowered, but still allows thousands of connections, needs no warning.
-    let default_connections = crate::memory::max_connections(&settings.memory).min(ServerLimits::default().connections);
-    crate::startup::descriptors::install_budget(process, settings.memory.connections.unwrap_or(default_connections))
-}
-
-fn http_limits(settings: &ProcessSettings) -> ServerLimits {
-    let budget = descriptors::installed_limits();
-    let connections = crate::memory::max_connections(&settings.memory).min(budget.client_connections);
-    // Leave an eighth of the connections to other addresses, except of a small number that the operator chose.
-    let mut per_address = connections / 8 * 7;
-    if settings.memory.connections == Some(connections) {
-        per_address = per_address.max(ServerLimits::default().connections_per_address);
-    }
-    ServerLimits {
-        connections,
-        connections_per_address: settings.connections_per_address.unwrap_or(per_address),
-        lane: budget.overflow_connections,
-        min_rate: settings.min_rate,
-        ..settings.limits.server
-    }
-}
-
-async fn build_node_options(directories: Vec<PathBuf>, settings: &ProcessSettings) -> Result<NodeOptions> {
-    let mut options = NodeOptions {
-        directories,
-        rpc: settings.rpc_address.to_string(),
-        advertise: settings.advertise.clone(),
-        join: settings.join.clone(),
-        mdns: settings.mdns,
-        bootstrap_expect: settings.bootstrap_expect,
-        settings: ClusterSettings {
-            gc_grace_ms: settings.gc_grace.map(saturating_millis),
-            out_after_ms: settings.out_after.map(saturating_millis),
-        },
-        failures: settings.failures,
-        redundancy: settings.redundancy,
-        minio_defaults: settings.compatibility.initial_minio_defaults(),
-        metadata_groups: settings.metadata_groups,
-        protocol: settings.rpc_settings.protocol,
-        certificates: settings.rpc_settings.certificates.clone(),
-        rack: settings.rack.clone(),
-        secret: credentials::cluster_secret()?,
-        root: credentials::root_keys_from_env()?.map(|root| root.credentials),
-        master_keys: settings.master_keys.load().await?,
-        metadata_directories: settings.metadata_directories.clone(),
-        cache_bytes: memory::limit(MemoryPart::BlockCache) + memory::limit(MemoryPart::WriteBuffers),
-        write_buffer_bytes: memory::limit(MemoryPart::WriteBuffers),
-        ..NodeOptions::default()
-    };
-    options.raft.queued_bytes = memory::scale_to_budget(options.raft.queued_bytes, 4 << 20);
-    options.raft.leases = settings.lease_settings.leases;
-    options.raft.election_min_ms = settings.lease_settings.election_timeout_ms;
-    options.raft.election_max_ms = settings.lease_settings.election_timeout_ms * 3 / 2;
-    options.repair.rate = settings.repair_rate;
-    options.repair.lifecycle_day = settings.lifecycle_day;
-    Ok(options)
-}
-
-fn saturating_millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -15,7 +15,7 @@ use crate::redundancy::{self, ConfigChangeFlags};
 use crate::report;
 
 /// The cluster-wide settings that make up the default storage rule.
-pub const STORAGE_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
+const STORAGE_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
 
 /// Subcommands shared by `cairn node` and `cairn disk`.
 #[derive(Debug, Subcommand)]
@@ -288,7 +288,8 @@ async fn run_quota_unboxed(mut command: QuotaArgs) -> Result<()> {
     }
     let QuotaArgs { name, user, bytes, objects, remove, endpoint } = &command;
     ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid user name");
-    let (bytes, is_set) = (bytes.map(|size| size.as_u64()), bytes.is_some() || objects.is_some());
+    let is_set = bytes.is_some() || objects.is_some();
+    let bytes = bytes.map(|size| size.as_u64());
     if *user {
         let set_call =
             routes::set_user_quota(name).with_optional_query("bytes", bytes).with_optional_query("objects", *objects);

@@ -11,7 +11,6 @@ use cairn_storage_base::types::{
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
 
-pub use crate::cluster::STORAGE_RULE_SETTINGS as SETTINGS;
 use crate::history::deleted_buckets;
 
 #[derive(Debug, Subcommand)]

@@ -104,7 +104,7 @@ pub enum ClientCommand {
 #[derive(Debug, Args)]
 pub struct WithClientOptions<T: Args> {
     #[command(flatten)]
-    pub own: T,
+    pub args: T,
     #[command(flatten)]
     pub common: ClientOptions,
 }
@@ -255,7 +255,7 @@ pub struct LsArgs {
     #[arg(long, short)]
     pub recursive: bool,
     #[command(flatten)]
-    pub which: ListingKindArgs,
+    pub listing_kind: ListingKindArgs,
 }
 
 #[derive(Debug, Args)]
@@ -272,7 +272,7 @@ pub struct CpArgs {
     #[command(flatten)]
     pub patterns: PatternArgs,
     #[command(flatten)]
-    pub writing: ClientWriteOptions,
+    pub write_options: ClientWriteOptions,
 }
 
 #[derive(Debug, Args)]
@@ -291,7 +291,7 @@ pub struct RmArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["recursive", "versions", "incomplete"])]
     pub version_id: Option<String>,
     #[command(flatten)]
-    pub which: ListingKindArgs,
+    pub listing_kind: ListingKindArgs,
     #[command(flatten)]
     pub patterns: PatternArgs,
     #[command(flatten)]
@@ -333,7 +333,7 @@ pub struct SyncArgs {
     #[arg(long, short, conflicts_with = "size_only")]
     pub checksum: bool,
     #[command(flatten)]
-    pub writing: ClientWriteOptions,
+    pub write_options: ClientWriteOptions,
 }
 
 #[derive(Debug, Args)]

@@ -77,7 +77,7 @@ impl AgeKeys {
 
     fn add_recipients(&mut self, argument: &str) -> Result<()> {
         const KINDS: &str = "a public key (age1..., ssh-ed25519 ... or ssh-rsa ...)";
-        if let Some(recipient) = recipient(argument) {
+        if let Some(recipient) = parse_recipient(argument) {
             self.recipients.push(recipient);
             return Ok(());
         }
@@ -85,7 +85,7 @@ impl AgeKeys {
             .with_context(|| format!("the value is neither {KINDS} nor a file of them"))?;
         let previous_count = self.recipients.len();
         for (number, line) in text_file::content_lines(text.expose_secret()) {
-            self.recipients.push(recipient(line).with_context(|| format!("line {number} is not {KINDS}"))?);
+            self.recipients.push(parse_recipient(line).with_context(|| format!("line {number} is not {KINDS}"))?);
         }
         ensure!(self.recipients.len() > previous_count, "the file has no key");
         Ok(())
@@ -229,7 +229,7 @@ fn explain_decrypt_error(error: DecryptError) -> Error {
 }
 
 #[expect(deprecated, reason = "not post-quantum, but the keys that people have and that every age tool reads")]
-fn recipient(text: &str) -> Option<Box<dyn Recipient + Send + Sync>> {
+fn parse_recipient(text: &str) -> Option<Box<dyn Recipient + Send + Sync>> {
     match text.parse::<age::x25519::Recipient>() {
         Ok(recipient) => Some(Box::new(recipient)),
         Err(_) => Some(Box::new(text.parse::<age::ssh::Recipient>().ok()?)),

@@ -31,8 +31,8 @@ use tokio::runtime::Runtime;
 
 use self::commands::copy::CopyVerb;
 use self::commands::{buckets, copy, inspect, mirror, rm, share, sync, undo};
-pub use self::output::ClientOutput;
 use self::output::status;
+pub use self::output::{ClientOutput, OutputMode};
 pub use self::s3::profile_keys;
 use self::session::ClientSession;
 pub use cairn_cli_client_arguments::ClientCommand;
@@ -41,8 +41,8 @@ pub use cairn_cli_client_arguments::ClientCommand;
 pub fn run(runtime: &Runtime, command: ClientCommand) -> u8 {
     macro_rules! in_session {
         ($with:expr, $command:path $(, $more:expr)?) => {{
-            let WithClientOptions { own, common } = $with;
-            run_in_session(runtime, common, Box::new(move |session| $command(session, own $(, $more)?).boxed_local()))
+            let WithClientOptions { args, common } = $with;
+            run_in_session(runtime, common, Box::new(move |session| $command(session, args $(, $more)?).boxed_local()))
         }};
     }
     match command {
@@ -70,7 +70,8 @@ pub fn run(runtime: &Runtime, command: ClientCommand) -> u8 {
         ClientCommand::Mb(with) => in_session!(with, buckets::run_mb),
         ClientCommand::Rb(with) => in_session!(with, buckets::run_rb),
         ClientCommand::Alias(alias) => {
-            let out = ClientOutput::new(matches!(alias, AliasCommand::List { json: true }), false, false);
+            let json = matches!(alias, AliasCommand::List { json: true });
+            let out = ClientOutput::new(OutputMode { json, ..OutputMode::default() });
             out.finish(commands::alias::run(&out, alias))
         }
     }
@@ -81,7 +82,8 @@ type SessionWork = Box<dyn for<'a> FnOnce(&'a ClientSession) -> LocalBoxFuture<'
 /// Creates the command's [`ClientSession`] and runs `work` until it finishes, a signal arrives, or standard output is closed.
 /// Returns the exit status.
 fn run_in_session(runtime: &Runtime, options: ClientOptions, work: SessionWork) -> u8 {
-    let out = std::rc::Rc::new(ClientOutput::new(options.json, options.quiet, options.dry_run));
+    let mode = OutputMode { json: options.json, quiet: options.quiet, dry_run: options.dry_run };
+    let out = std::rc::Rc::new(ClientOutput::new(mode));
     out.finish(runtime.block_on(async {
         let session = ClientSession::new(options, out.clone())?;
         let shutdown = ShutdownSignal::listen()?;

@@ -319,7 +319,7 @@ pub fn join_listings<'a>(
             match (source.next.is_some(), target.next.is_some(), source.last_stored_name.cmp(&target.last_stored_name))
             {
                 (true, true, Ordering::Equal) => {
-                    source.next.take().zip(target.next.take()).map(|both| EntryPair::Both(both.0, both.1))
+                    source.next.take().zip(target.next.take()).map(|(source, target)| EntryPair::Both(source, target))
                 }
                 (true, true, Ordering::Less) | (_, false, _) => source.next.take().map(EntryPair::SourceOnly),
                 _ => target.next.take().map(EntryPair::TargetOnly),

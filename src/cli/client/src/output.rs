@@ -47,11 +47,27 @@ pub struct ClientOutput {
     stdout_closed: CancellationToken,
     is_writing: Arc<AtomicBool>,
     /// The errors and warnings of the previous pass and of this one; `None` unless the command repeats its work.
-    reported_messages: RefCell<Option<(HashSet<String>, HashSet<String>)>>,
+    reported_messages: RefCell<Option<ReportedMessages>>,
+}
+
+/// The flags that change what a command prints.
+#[derive(Clone, Copy, Default)]
+pub struct OutputMode {
+    pub json: bool,
+    pub quiet: bool,
+    pub dry_run: bool,
+}
+
+/// The messages reported in the previous round and in the current one.
+#[derive(Default)]
+struct ReportedMessages {
+    previous: HashSet<String>,
+    current: HashSet<String>,
 }
 
 impl ClientOutput {
-    pub fn new(json: bool, quiet: bool, dry_run: bool) -> Self {
+    pub fn new(mode: OutputMode) -> Self {
+        let OutputMode { json, quiet, dry_run } = mode;
         Self { json, quiet, dry_run, ..Self::default() }
     }
 
@@ -182,8 +198,8 @@ impl ClientOutput {
     /// that the previous pass has reported.
     pub fn begin_pass(&self) {
         self.set_status(0);
-        let previous = self.reported_messages.take().unwrap_or_default().1;
-        self.reported_messages.replace(Some((previous, HashSet::new())));
+        let previous = self.reported_messages.take().unwrap_or_default().current;
+        self.reported_messages.replace(Some(ReportedMessages { previous, current: HashSet::new() }));
     }
 
     /// Reports the command's result and returns the exit status.
@@ -213,7 +229,7 @@ impl ClientOutput {
     }
 
     fn print_error(&self, text: &str, json: &Value) {
-        if let Some((previous, current)) = &mut *self.reported_messages.borrow_mut() {
+        if let Some(ReportedMessages { previous, current }) = &mut *self.reported_messages.borrow_mut() {
             let is_repeated = previous.contains(text) || current.contains(text);
             if current.len() < MAX_REMEMBERED_MESSAGES {
                 current.insert(text.to_owned());

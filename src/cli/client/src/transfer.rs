@@ -195,7 +195,7 @@ impl<'a> TransferContext<'a> {
                 ensure!(!(is_move && onto_itself), "source and target are the same object");
                 // An explicitly named version is meant to replace whatever is current.
                 let expected_etag = (onto_itself && object.version.is_none()).then(|| head.etag.clone());
-                Box::pin(self.copy_between_objects(&source, (object, head), &target, is_marker, expected_etag)).await?
+                Box::pin(self.copy_between_objects(&source, object, head, &target, is_marker, expected_etag)).await?
             }
             (OpenedEntry::File { .. }, ClientPath::Remote(target)) => {
                 Box::pin(self.upload_file(&source, &target, job, is_move)).await?
@@ -204,7 +204,7 @@ impl<'a> TransferContext<'a> {
                 local::create_folders(&job.target_folder.local_path(), &job.target_name).map(|()| true)?
             }
             (OpenedEntry::Object(object, head), ClientPath::Local(_)) => {
-                Box::pin(self.download(&source, (object, head), job)).await?
+                Box::pin(self.download(&source, object, head, job)).await?
             }
             (OpenedEntry::File { .. }, ClientPath::Local(_)) => bail!("the source and the target are both local"),
         };
@@ -260,7 +260,8 @@ impl<'a> TransferContext<'a> {
     async fn copy_between_objects(
         &self,
         source: &OpenedEntry,
-        (object, head): (&RemoteObject, &RemoteHead),
+        object: &RemoteObject,
+        head: &RemoteHead,
         target: &RemoteObject,
         is_marker: bool,
         expected_etag: Option<String>,
@@ -353,7 +354,8 @@ impl<'a> TransferContext<'a> {
     async fn download(
         &self,
         source: &OpenedEntry,
-        (object, head): (&RemoteObject, &RemoteHead),
+        object: &RemoteObject,
+        head: &RemoteHead,
         job: &CopyJob,
     ) -> Result<bool> {
         self.check_readable(source)?;

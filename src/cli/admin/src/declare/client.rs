@@ -92,10 +92,15 @@ impl RetryingClient {
     ///
     /// # Errors
     /// The HTTP client cannot be set up.
-    pub fn for_startup(transport: Box<dyn StoreTransport>, root: (&str, &str), region: &str) -> Result<Self> {
+    pub fn for_startup(
+        transport: Box<dyn StoreTransport>,
+        access_key: &str,
+        secret_key: &str,
+        region: &str,
+    ) -> Result<Self> {
         // An IP address is under no `--domain`, so it never names a bucket.
         let base = endpoint::parse_url("http://127.0.0.1")?;
-        let keys = (root.0.to_owned(), root.1.to_owned());
+        let keys = (access_key.to_owned(), secret_key.to_owned());
         let store = RemoteStore::with_client(
             endpoint::build_http_client(&base, &ConnectOptions::default())?,
             base,

@@ -1,5 +1,7 @@
 //! The server's rules for names, checked early so that an invalid name changes nothing.
 
+use std::ops::RangeInclusive;
+
 use anyhow::{Result, ensure};
 use cairn_gateway_protocol::bucket_name;
 
@@ -14,22 +16,24 @@ pub(super) fn check_bucket(name: &str) -> Result<()> {
 }
 
 pub(super) fn check_user(name: &str) -> Result<()> {
-    check_name(name, (1, 64), "-_.@+=")
+    check_name(name, 1..=64, "-_.@+=")
 }
 
 pub(super) fn check_group_or_policy(name: &str) -> Result<()> {
-    check_name(name, (1, 128), "-_.@+=,")
+    check_name(name, 1..=128, "-_.@+=,")
 }
 
 pub(super) fn check_access_key(name: &str) -> Result<()> {
-    check_name(name, (3, 128), "-_.@+=")
+    check_name(name, 3..=128, "-_.@+=")
 }
 
-fn check_name(name: &str, (min, max): (usize, usize), symbols: &str) -> Result<()> {
+fn check_name(name: &str, lengths: RangeInclusive<usize>, symbols: &str) -> Result<()> {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || symbols.contains(character);
     ensure!(
-        (min..=max).contains(&name.len()) && name.chars().all(is_allowed),
-        "the name must consist of {min} to {max} letters, digits and {symbols} characters"
+        lengths.contains(&name.len()) && name.chars().all(is_allowed),
+        "the name must consist of {} to {} letters, digits and {symbols} characters",
+        lengths.start(),
+        lengths.end()
     );
     ensure!(!matches!(name, "." | ".."), "the name cannot be used in a URL");
     Ok(())

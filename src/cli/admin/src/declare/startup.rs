@@ -69,7 +69,8 @@ fn check_root_can_read_settings(name: &str, bucket: &DeclaredBucket) -> Result<(
     let Some(text) = &bucket.policy else { return Ok(()) };
     let path = dotted_key("buckets", name);
     let policy = bucket_policy::validate(text, name).map_err(|fault| anyhow!("{path}.policy: {fault}"))?;
-    let (arn, resource) = (format!("arn:aws:iam::{ACCOUNT_ID}:root"), format!("arn:aws:s3:::{name}"));
+    let arn = format!("arn:aws:iam::{ACCOUNT_ID}:root");
+    let resource = format!("arn:aws:s3:::{name}");
     let principal =
         Principal::Root(PrincipalIdentity { arn: &arn, account: ACCOUNT_ID, ..PrincipalIdentity::default() });
     let mut context = ConditionContext::new()

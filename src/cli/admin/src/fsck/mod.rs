@@ -37,7 +37,7 @@ pub fn run_fsck(verify: bool, repair: bool, endpoint: &AdminEndpoint) -> BoxFutu
         // Even after an error, report the findings so far, which may have taken days.
         if result.is_ok() || !results.is_clean() {
             if let Err(error) = &result {
-                results.unnamed |= results.count_findings(&[FindingKind::Lost]) > 0;
+                results.may_have_more_damage |= results.count_findings(&[FindingKind::Lost]) > 0;
                 results.add_finding(FsckFinding::on_disk(FindingKind::Unchecked, "the rest", error));
             }
             results.sort();
@@ -183,7 +183,7 @@ impl FsckRun<'_> {
                     batches.extend([left, right]);
                     break;
                 }
-                results.unnamed |= page.more;
+                results.may_have_more_damage |= page.more;
                 let Some(next) = page.next else { break };
                 call = first_call()
                     .with_query("bucket", next.bucket)

@@ -37,7 +37,7 @@ pub struct FsckResults {
     pub damaged: Vec<String>,
     /// Whether more objects may be damaged than `damaged` lists, because the search reached a limit or did not finish.
     #[serde(rename = "damaged_unnamed")]
-    pub unnamed: bool,
+    pub may_have_more_damage: bool,
     /// The first error that made the run skip a disk, unless damaged metadata may explain it.
     #[serde(skip)]
     pub disk_error: Option<anyhow::Error>,
@@ -131,7 +131,7 @@ impl FsckResults {
             out +=
                 &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - MAX_PRINTED_FINDINGS);
         }
-        if self.unnamed {
+        if self.may_have_more_damage {
             out += "More objects may be damaged than could be listed.\n";
         }
         out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
@@ -243,7 +243,7 @@ mod tests {
         );
         assert!(results.render(true).contains("queued"));
         assert!(!results.render(false).contains("More objects"));
-        results.unnamed = true;
+        results.may_have_more_damage = true;
         assert!(results.render(false).contains("More objects") && json_report(&results)["damaged_unnamed"] == true);
     }
 }

@@ -200,7 +200,9 @@ async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: Dis
         let is_busy = |state: &Option<RunState>| matches!(state, Some(RunState::Waiting | RunState::Running));
         let busy: HashSet<_> = states.iter().filter(|(_, state)| is_busy(state)).map(|(disk, _)| disk).collect();
         let busy_disks = status.disks.iter().filter(|disk| busy.contains(&disk.disk));
-        let counters: Vec<_> = busy_disks.map(|disk| (disk.checked, disk.freed_bytes)).collect();
+        let counters: Vec<_> = busy_disks
+            .map(|disk| BusyDiskCounters { checked_pieces: disk.checked, freed_bytes: disk.freed_bytes })
+            .collect();
         if busy.is_empty() || progress.has_stalled(counters, Instant::now()) {
             return Ok(describe_unfinished_disks(step, &initial_states, &states));
         }
@@ -214,18 +216,22 @@ async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: Dis
     }
 }
 
-/// The pieces checked and the bytes freed by each busy disk.
-type DiskCounters = Vec<(Option<u64>, Option<u64>)>;
+/// The counters that show whether a busy disk makes progress.
+#[derive(PartialEq)]
+struct BusyDiskCounters {
+    checked_pieces: Option<u64>,
+    freed_bytes: Option<u64>,
+}
 
 /// Decides when to stop waiting for the disks.
 struct DiskProgress {
-    counters: DiskCounters,
+    counters: Vec<BusyDiskCounters>,
     last_change: Instant,
 }
 
 impl DiskProgress {
     /// Records a poll, and returns whether no counter has changed for [`DISK_STALL_TIMEOUT`].
-    fn has_stalled(&mut self, counters: DiskCounters, now: Instant) -> bool {
+    fn has_stalled(&mut self, counters: Vec<BusyDiskCounters>, now: Instant) -> bool {
         if counters != self.counters {
             *self = Self { counters, last_change: now };
         }
@@ -316,7 +322,8 @@ mod tests {
             [(0, 0, 0, false), (601, 1, 0, false), (1202, 1, 9, false), (1802, 1, 9, false), (1803, 1, 9, true)]
         {
             let now = start + Duration::from_secs(seconds);
-            assert_eq!(progress.has_stalled(vec![(Some(checked), Some(freed))], now), expected, "after {seconds} s");
+            let counters = BusyDiskCounters { checked_pieces: Some(checked), freed_bytes: Some(freed) };
+            assert_eq!(progress.has_stalled(vec![counters], now), expected, "after {seconds} s");
         }
     }
 

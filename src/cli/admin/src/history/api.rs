@@ -58,7 +58,7 @@ impl BucketHistoryClient<'_> {
         };
         let store = self.endpoint.connect()?;
         let mut lister =
-            BucketLister::for_current_objects(&store, &view).resume_after(prefix.to_owned(), (String::new(), None));
+            BucketLister::for_current_objects(&store, &view).resume_after(prefix.to_owned(), String::new(), None);
         Ok(lister.next_version(None).await?.map(|(key, _)| key))
     }
 

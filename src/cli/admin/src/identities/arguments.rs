@@ -62,7 +62,7 @@ pub enum UserCommand {
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
-        what: GroupOrPolicyArgs,
+        attachment: GroupOrPolicyArgs,
         #[command(flatten)]
         endpoint: AdminEndpoint,
     },
@@ -71,7 +71,7 @@ pub enum UserCommand {
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
-        what: GroupOrPolicyArgs,
+        attachment: GroupOrPolicyArgs,
         #[command(flatten)]
         endpoint: AdminEndpoint,
     },

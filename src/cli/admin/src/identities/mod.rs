@@ -59,7 +59,7 @@ async fn run_user_command_unboxed(command: UserCommand) -> Result<()> {
         UserCommand::Enable { name, endpoint } => {
             send_and_report(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await
         }
-        UserCommand::Attach { name, what: attachment, endpoint } => {
+        UserCommand::Attach { name, attachment, endpoint } => {
             attach_policy_or_member(
                 &endpoint,
                 UserOrGroupArgs { user: Some(name), group: attachment.group },
@@ -67,7 +67,7 @@ async fn run_user_command_unboxed(command: UserCommand) -> Result<()> {
             )
             .await
         }
-        UserCommand::Detach { name, what: attachment, endpoint } => {
+        UserCommand::Detach { name, attachment, endpoint } => {
             outcome::detach(&endpoint, UserOrGroupArgs { user: Some(name), group: attachment.group }, attachment.policy)
                 .await
         }

@@ -62,7 +62,7 @@ pub(super) async fn run_comparison_pass(
     for (queue, has_caught_up) in queues {
         let mut bucket = BucketComparison::new(&queue);
         let progress = ProgressBar::new_spinner();
-        let result = compare_bucket(endpoint, (&queue, has_caught_up), pass, (&mut bucket, &progress)).await;
+        let result = compare_bucket(endpoint, &queue, has_caught_up, pass, &mut bucket, &progress).await;
         progress.finish_and_clear();
         bucket.error = result.err().map(|error| format!("{}: {}", queue_label(&queue), format_error_chain(&error)));
         if !endpoint.json && bucket.error.is_none() {
@@ -86,9 +86,11 @@ pub(super) async fn run_comparison_pass(
 /// command began, and is no difference.
 async fn compare_bucket(
     endpoint: &AdminEndpoint,
-    (queue, has_caught_up): (&ReplicationQueue, bool),
+    queue: &ReplicationQueue,
+    has_caught_up: bool,
     pass: ComparisonPass,
-    (report, progress): (&mut BucketComparison, &ProgressBar),
+    report: &mut BucketComparison,
+    progress: &ProgressBar,
 ) -> Result<()> {
     let mut step =
         ComparisonStep { target: queue.target.clone(), destination: queue.destination.clone(), cursor: None };

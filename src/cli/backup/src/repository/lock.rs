@@ -228,7 +228,7 @@ impl HeldLock {
     async fn refresh_periodically(self: Arc<Self>) {
         while self.ensure_not_lost().is_ok() {
             tokio::time::sleep(REFRESH_INTERVAL).await;
-            // After a failure the next round tries again, until `check` reports the lock as lost.
+            // After a failure the next round tries again, until `ensure_not_lost` reports the lock as lost.
             let _ = self.refresh().await;
         }
     }

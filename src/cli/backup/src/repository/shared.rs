@@ -1,7 +1,7 @@
 //! Stores metadata frames so that backups share those that did not change.
 //!
 //! The records of a frame form a *block*, which is named by its hash. A backup's own series lists the blocks in
-//! *stripes*, with the rest of each frame. The loss of a block would ruin every backup that shares it, so each stripe
+//! *parity sets*, with the rest of each frame. The loss of a block would ruin every backup that shares it, so each set
 //! has a parity block, the XOR of the others, from which any one of them can be rebuilt.
 
 use anyhow::{Context, Result};
@@ -19,7 +19,7 @@ use crate::sort::{ExternalSorter, take_field};
 
 /// Fewer bytes of records than this stay in the backup's own series.
 const MIN_BLOCK_LEN: usize = 4 << 10;
-/// One block in this many ends its stripe. The hash decides, so an inserted block does not shift later stripes.
+/// One block in this many ends its parity set. The hash decides, so an inserted block does not shift later sets.
 const PARITY_SET_END_ODDS: u8 = 16;
 const MAX_PARITY_SET_FRAMES: usize = 24;
 /// The most lost blocks that a repository remembers for its warnings.
@@ -27,7 +27,7 @@ const MAX_REPORTED_BLOCKS: usize = 20;
 
 type BlockHash = [u8; 32];
 
-/// One frame of a stripe: `head`, followed by a block of `len` bytes unless that is zero.
+/// One frame of a parity set: `head`, followed by a block of `len` bytes unless that is zero.
 struct ParitySetFrame {
     head: Bytes,
     len: usize,
@@ -195,7 +195,7 @@ impl Repository {
         layout::hashed_path(layout::BLOCKS_DIR, &self.keys.keyed_hash(hash))
     }
 
-    /// Returns the frames of a stripe. Reads the parity even if it is not needed, so that its loss is noticed.
+    /// Returns the frames of a parity set. Reads the parity even if it is not needed, so that its loss is noticed.
     async fn read_parity_set(self, item: Bytes) -> Result<Vec<Bytes>> {
         let parity_set = ParitySet::decode(&item)?;
         let reads: Vec<_> =

@@ -26,7 +26,7 @@ pub enum CopyVerb {
 }
 
 pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Result<()> {
-    let CpArgs { mut paths, recursive, version_id, patterns, writing: write_options } = args;
+    let CpArgs { mut paths, recursive, version_id, patterns, write_options } = args;
     match (verb, paths.len()) {
         (CopyVerb::Put, 1) => paths.insert(0, "-".to_owned()),
         (CopyVerb::Get, 1) => paths.push("./".to_owned()),

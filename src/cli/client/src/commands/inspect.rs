@@ -39,7 +39,7 @@ pub async fn run_ls(session: &ClientSession, args: LsArgs) -> Result<()> {
     let query = SelectionQuery {
         recursive: args.recursive,
         lists_children: true,
-        list_kind: ListKind::from(&args.which),
+        list_kind: ListKind::from(&args.listing_kind),
         ..SelectionQuery::default()
     };
     let EntrySelection { folder, mut entries, .. } = select_entries(session, &place, &query).await?;

@@ -23,7 +23,7 @@ const MAX_PROMPT_NAMES: usize = 50;
 
 pub async fn run(session: &ClientSession, args: MirrorArgs) -> Result<()> {
     ensure!(
-        !args.sync.writing.no_clobber,
+        !args.sync.write_options.no_clobber,
         "mirror removes files, so it does not accept --no-clobber; use `cairn sync`, or --dry-run to change nothing"
     );
     let comparison = FolderComparison::for_copying(session, &args.sync).await?;

@@ -62,7 +62,8 @@ impl fmt::Display for EntryTotals {
             (self.markers, "delete marker"),
             (self.uploads, "incomplete upload"),
         ];
-        let counts: Vec<_> = kinds.iter().filter(|kind| kind.0 > 0).map(|kind| format_count(kind.0, kind.1)).collect();
+        let counts: Vec<_> =
+            kinds.iter().filter(|(count, _)| *count > 0).map(|&(count, noun)| format_count(count, noun)).collect();
         if counts.is_empty() {
             return formatter.write_str("no objects");
         }

@@ -45,10 +45,10 @@ struct RmRun<'a> {
 pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
     let is_forced_or_dry_run = args.force || session.options.dry_run;
     ensure!(
-        is_forced_or_dry_run || !args.which.versions,
+        is_forced_or_dry_run || !args.listing_kind.versions,
         "--versions removes versions permanently; preview with --dry-run, then pass --force"
     );
-    let list_kind = if args.version_id.is_some() { ListKind::Versions } else { ListKind::from(&args.which) };
+    let list_kind = if args.version_id.is_some() { ListKind::Versions } else { ListKind::from(&args.listing_kind) };
     let filter = NameFilter::new(&args.patterns)?;
     let version = args.version_id.clone();
     let query = SelectionQuery { recursive: args.recursive, list_kind, filter, version, ..SelectionQuery::default() };
@@ -58,7 +58,7 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
         let is_whole_bucket = (args.recursive && object.key.is_empty())
             || (!session.options.no_glob && glob_matches_everything(&object.key, args.recursive));
         ensure!(
-            is_forced_or_dry_run || !is_whole_bucket || args.which.incomplete,
+            is_forced_or_dry_run || !is_whole_bucket || args.listing_kind.incomplete,
             "not removing {path}, which is a whole bucket; preview with --dry-run, then pass --force"
         );
         objects.push(object);
@@ -144,7 +144,10 @@ impl<'a> RmRun<'a> {
             targets.extend((len > 0).then_some((target, len)));
         }
         let (spool, totals) = preview.finish()?;
-        if targets.iter().any(|(target, _)| target.shape != SelectionShape::SingleObject || self.args.which.versions) {
+        if targets
+            .iter()
+            .any(|(target, _)| target.shape != SelectionShape::SingleObject || self.args.listing_kind.versions)
+        {
             let mut undo_notes = BTreeSet::new();
             for (target, _) in &targets {
                 undo_notes.insert(match self.query.list_kind {

@@ -80,7 +80,7 @@ impl<'a> FolderComparison<'a> {
     /// Prepares a `sync` or `mirror`, and checks that the source may be copied to the target.
     pub async fn for_copying(session: &'a ClientSession, args: &'a SyncArgs) -> Result<Self> {
         let compare_by = if args.checksum { CompareBy::Content } else { CompareBy::Time };
-        let comparison = Self::new(session, &args.folders, &args.writing, compare_by, true).await?;
+        let comparison = Self::new(session, &args.folders, &args.write_options, compare_by, true).await?;
         comparison.transfer.check_source_and_target(&comparison.source, &comparison.target)?;
         check_no_overlap(session, &comparison.source, &comparison.target).await?;
         Ok(comparison)

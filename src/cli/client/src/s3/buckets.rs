@@ -26,7 +26,12 @@ pub enum ListKind {
 /// Position in a listing: a continuation token, or an object key and a version or upload ID. The default is the
 /// beginning.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct ClientListCursor(Option<String>, Option<String>);
+pub struct ClientListCursor {
+    /// The continuation token of an object listing, or the key marker of any other.
+    marker: Option<String>,
+    /// The version id marker or the upload id marker.
+    id_marker: Option<String>,
+}
 
 /// An object or version to remove. If `etag` is set, the object is removed only if it still has that ETag.
 pub struct ObjectRemoval {
@@ -86,11 +91,13 @@ impl RemoteObject {
             ListKind::Versions => self.list_versions_page(delimiter, cursor.clone()).await?,
             ListKind::Uploads => self.list_uploads_page(delimiter, cursor.clone()).await?,
         };
-        if let (ListKind::Versions | ListKind::Uploads, Some(ClientListCursor(Some(key), _))) = (list_kind, &mut next) {
+        if let (ListKind::Versions | ListKind::Uploads, Some(ClientListCursor { marker: Some(key), .. })) =
+            (list_kind, &mut next)
+        {
             *key = decode_listed_key(key, encoding.as_ref())?;
         }
         ensure!(
-            next.as_ref().is_none_or(|next| next.0.is_some() && *next != cursor),
+            next.as_ref().is_none_or(|next| next.marker.is_some() && *next != cursor),
             "the listing does not advance: the store's next-page marker is missing or repeated"
         );
         for folder in folders.into_iter().flatten() {
@@ -116,7 +123,7 @@ impl RemoteObject {
     async fn list_objects_page(&self, delimiter: Option<String>, cursor: ClientListCursor) -> Result<RawListingPage> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(self.stored_key()?);
         let request =
-            request.set_delimiter(delimiter).encoding_type(EncodingType::Url).set_continuation_token(cursor.0);
+            request.set_delimiter(delimiter).encoding_type(EncodingType::Url).set_continuation_token(cursor.marker);
         let page = self.store.send(request.send()).await?;
         let mut entries = Vec::new();
         for object in page.contents.into_iter().flatten() {
@@ -129,14 +136,18 @@ impl RemoteObject {
                 ..entry_from_key(ListedEntryKind::Object, object.key)?
             });
         }
-        let next = cursor_if_truncated(page.is_truncated, ClientListCursor(page.next_continuation_token, None))?;
+        let next = ClientListCursor { marker: page.next_continuation_token, id_marker: None };
+        let next = cursor_if_truncated(page.is_truncated, next)?;
         Ok(RawListingPage { entries, folders: page.common_prefixes, encoding: page.encoding_type, next })
     }
 
     async fn list_versions_page(&self, delimiter: Option<String>, cursor: ClientListCursor) -> Result<RawListingPage> {
         let request = self.store.client.list_object_versions().bucket(&self.bucket).prefix(self.stored_key()?);
         let request = request.set_delimiter(delimiter).encoding_type(EncodingType::Url);
-        let page = self.store.send(request.set_key_marker(cursor.0).set_version_id_marker(cursor.1).send()).await?;
+        let page = self
+            .store
+            .send(request.set_key_marker(cursor.marker).set_version_id_marker(cursor.id_marker).send())
+            .await?;
         let mut entries = Vec::new();
         for version in page.versions.into_iter().flatten() {
             let size = require_size(version.size)?;
@@ -165,14 +176,18 @@ impl RemoteObject {
             });
         }
         let id = page.next_version_id_marker.filter(|id| !id.is_empty());
-        let next = cursor_if_truncated(page.is_truncated, ClientListCursor(page.next_key_marker, id))?;
+        let next = ClientListCursor { marker: page.next_key_marker, id_marker: id };
+        let next = cursor_if_truncated(page.is_truncated, next)?;
         Ok(RawListingPage { entries, folders: page.common_prefixes, encoding: page.encoding_type, next })
     }
 
     async fn list_uploads_page(&self, delimiter: Option<String>, cursor: ClientListCursor) -> Result<RawListingPage> {
         let request = self.store.client.list_multipart_uploads().bucket(&self.bucket).prefix(self.stored_key()?);
         let request = request.set_delimiter(delimiter).encoding_type(EncodingType::Url);
-        let page = self.store.send(request.set_key_marker(cursor.0).set_upload_id_marker(cursor.1).send()).await?;
+        let page = self
+            .store
+            .send(request.set_key_marker(cursor.marker).set_upload_id_marker(cursor.id_marker).send())
+            .await?;
         let mut entries = Vec::new();
         for upload in page.uploads.into_iter().flatten() {
             entries.push(ListedEntry {
@@ -181,8 +196,8 @@ impl RemoteObject {
                 ..entry_from_key(ListedEntryKind::Upload, upload.key)?
             });
         }
-        let next =
-            cursor_if_truncated(page.is_truncated, ClientListCursor(page.next_key_marker, page.next_upload_id_marker))?;
+        let next = ClientListCursor { marker: page.next_key_marker, id_marker: page.next_upload_id_marker };
+        let next = cursor_if_truncated(page.is_truncated, next)?;
         Ok(RawListingPage { entries, folders: page.common_prefixes, encoding: page.encoding_type, next })
     }
 

@@ -142,7 +142,8 @@ pub fn profile_keys(profile: Option<&str>) -> Result<ClientCredentials> {
     // The caller may be on a thread of another runtime.
     let reader = std::thread::Builder::new().spawn(move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let files = profiles::load(true, &ClientOutput::new(false, true, false)).await?;
+            let out = ClientOutput::new(crate::output::OutputMode { quiet: true, ..Default::default() });
+            let files = profiles::load(true, &out).await?;
             let region = resolve_region(None, Some(&profile), files.clone()).await;
             anyhow::Ok(profile_provider(&profile, files, region).provide_credentials().await?)
         })

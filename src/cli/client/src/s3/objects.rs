@@ -26,23 +26,23 @@ macro_rules! request {
     ($object:ident.$operation:ident) => {
         $object.store.client.$operation().bucket(&$object.bucket).key($object.stored_key()?)
     };
-    ($object:ident.$operation:ident, $with:ident) => {
+    ($object:ident.$operation:ident, $attributes:ident) => {
         request!($object.$operation)
-            .set_content_type($with.content_type.clone())
-            .set_content_encoding($with.content_encoding.clone())
-            .set_content_language($with.content_language.clone())
-            .set_content_disposition($with.content_disposition.clone())
-            .set_cache_control($with.cache_control.clone())
-            .set_expires($with.expiry())
-            .set_website_redirect_location($with.website_redirect.clone())
-            .set_storage_class($with.storage_class.as_deref().map(Into::into))
-            .set_server_side_encryption($with.server_side_encryption.as_deref().map(Into::into))
-            .set_ssekms_key_id($with.kms_key_id.clone())
-            .set_metadata(Some($with.metadata.clone().into_iter().collect()))
+            .set_content_type($attributes.content_type.clone())
+            .set_content_encoding($attributes.content_encoding.clone())
+            .set_content_language($attributes.content_language.clone())
+            .set_content_disposition($attributes.content_disposition.clone())
+            .set_cache_control($attributes.cache_control.clone())
+            .set_expires($attributes.expiry())
+            .set_website_redirect_location($attributes.website_redirect.clone())
+            .set_storage_class($attributes.storage_class.as_deref().map(Into::into))
+            .set_server_side_encryption($attributes.server_side_encryption.as_deref().map(Into::into))
+            .set_ssekms_key_id($attributes.kms_key_id.clone())
+            .set_metadata(Some($attributes.metadata.clone().into_iter().collect()))
     };
 }
 
-macro_rules! provided {
+macro_rules! with_condition {
     ($condition:ident, $request:expr) => {
         match $condition {
             ClientWriteCondition::Any => $request,
@@ -190,7 +190,7 @@ impl RemoteObject {
             .set_checksum_crc64_nvme(crc_header)
             .set_content_md5(md5)
             .body(bytes.into());
-        let response = self.store.send(provided!(condition, request).send()).await?;
+        let response = self.store.send(with_condition!(condition, request).send()).await?;
         Ok(Crc64::verify_if_known(Some(crc), parse_crc64(response.checksum_crc64_nvme))?)
     }
 
@@ -216,7 +216,7 @@ impl RemoteObject {
             .metadata_directive(MetadataDirective::Replace)
             .copy_source(source.copy_source()?)
             .copy_source_if_match(&head.etag);
-        let response = self.store.send(provided!(condition, request).send()).await?;
+        let response = self.store.send(with_condition!(condition, request).send()).await?;
         let copy = response.copy_object_result.context("the store did not confirm the copy")?;
         Ok(Crc64::verify_if_known(head.crc64(), parse_crc64(copy.checksum_crc64_nvme))?
             || copy.e_tag.as_ref() == Some(&head.etag))
@@ -325,7 +325,7 @@ impl RemoteObject {
             .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts.collect())).build())
             .set_checksum_type(crc_header(object_crc).map(|_| ChecksumType::FullObject))
             .set_checksum_crc64_nvme(crc_header(object_crc));
-        let response = self.store.send(provided!(condition, request).send()).await?;
+        let response = self.store.send(with_condition!(condition, request).send()).await?;
         Ok(Crc64::verify_if_known(object_crc, parse_crc64(response.checksum_crc64_nvme))?)
     }
 

@@ -90,7 +90,7 @@ enum EndpointOrigin {
     },
 }
 
-/// Prints a [`EndpointChoice::notice`], once per process.
+/// Prints an [`EndpointChoice::notice`], once per process.
 pub fn print_notice_once(notice: Option<&str>) {
     static ANNOUNCED: Once = Once::new();
     if let Some(notice) = notice {
@@ -103,7 +103,7 @@ pub fn url_flags(url: &str, ca: Option<&Path>) -> String {
     format!(" --endpoint {}{}", shell_quote(url), ca_flag(ca))
 }
 
-/// Like [`flags`], for an alias.
+/// Like [`url_flags`], for an alias.
 pub fn alias_flags(name: &str, ca: Option<&Path>) -> String {
     format!(" --alias {}{}", shell_quote(name), ca_flag(ca))
 }

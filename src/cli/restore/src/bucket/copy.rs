@@ -50,9 +50,13 @@ impl BucketRestoreTotals {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Returns the number of versions and delete markers, and their size.
-    pub fn versions_and_bytes(&self) -> (u64, u64) {
-        (self.versions.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
+    /// Returns the number of versions and delete markers.
+    pub fn versions(&self) -> u64 {
+        self.versions.load(Ordering::Relaxed)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -77,7 +81,8 @@ impl<'a> BucketRestorer<'a> {
         arguments: &'a RestoreArgs,
         bucket: &str,
         restore_run: BeginRestoreResponse,
-        (repository, source): (&'a Repository, &'a BackupBucket),
+        repository: &'a Repository,
+        source: &'a BackupBucket,
         totals: &'a BucketRestoreTotals,
         workers: usize,
     ) -> Self {

@@ -53,7 +53,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
         let begin_request = build_begin_request(arguments, &index, &source, &settings).await?;
         let restore_run =
             api::post_restore_request(endpoint, |body| routes::begin_restore(name, body), &begin_request).await?;
-        let mut restorer = BucketRestorer::new(arguments, name, restore_run, (repository, &source), &totals, workers);
+        let mut restorer = BucketRestorer::new(arguments, name, restore_run, repository, &source, &totals, workers);
         let faults = Box::pin(restorer.copy_all()).await?;
         if !arguments.allow_missing {
             faults.ensure_none(
@@ -71,7 +71,8 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
     let faults = faults.with_context(|| format!("bucket {name} was not restored"))?;
     faults.warn_if_any(&fault_heading, "In a versioned bucket, a delete marker takes the place of each lost version.");
 
-    let (versions, bytes) = totals.versions_and_bytes();
+    let versions = totals.versions();
+    let bytes = totals.bytes();
     let report = json!({
         "bucket": name,
         "backup": index.name,

@@ -62,7 +62,8 @@ impl<'a> ChunkRestoreTarget<'a> {
     pub async fn restore_chunks(
         &self,
         groups: &[GroupId],
-        (repository, index): (&Repository, &BackupIndex),
+        repository: &Repository,
+        index: &BackupIndex,
         workers: usize,
         damage: &mut BackupDamage,
     ) -> Result<ChunkRestoreTotals> {

@@ -56,14 +56,8 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ne
         RestoreStage::Complete(summary) => summary,
         stage => {
             let node = Node::start_with_reserve(options, arguments.reserve.map(|size| size.as_u64())).await?;
-            let result = Box::pin(restore_into_node(
-                &node,
-                (repository, &index, damage),
-                arguments,
-                &new_node,
-                (&directories, stage),
-            ))
-            .await;
+            let backup = CheckedBackup { repository, index: &index, damage };
+            let result = Box::pin(restore_into_node(&node, backup, arguments, &new_node, &directories, stage)).await;
             node.shutdown().await;
             result?
         }
@@ -153,13 +147,22 @@ fn describe_plan(index: &BackupIndex, arguments: &RestoreArgs, damage: &BackupDa
     )
 }
 
+/// A backup, with the damage that a check of its repository found.
+struct CheckedBackup<'a> {
+    repository: &'a Repository,
+    index: &'a BackupIndex,
+    damage: BackupDamage,
+}
+
 async fn restore_into_node(
     node: &Node,
-    (repository, index, mut damage): (&Repository, &BackupIndex, BackupDamage),
+    backup: CheckedBackup<'_>,
     arguments: &RestoreArgs,
     new_node: &NewNodeSettings,
-    (directories, stage): (&RestoreDirectories, RestoreStage),
+    directories: &RestoreDirectories,
+    stage: RestoreStage,
 ) -> Result<ClusterRestoreSummary> {
+    let CheckedBackup { repository, index, mut damage } = backup;
     let client = node.client();
     let (mut summary, locked_before) = match stage {
         RestoreStage::Loaded(summary) => {
@@ -191,7 +194,7 @@ async fn restore_into_node(
     let mut needs_audit = false;
     if !summary.metadata_only {
         let workers = arguments.worker_count(new_node.directories.len());
-        let totals = Box::pin(target.restore_chunks(&groups, (repository, index), workers, &mut damage)).await?;
+        let totals = Box::pin(target.restore_chunks(&groups, repository, index, workers, &mut damage)).await?;
         (summary.chunks, needs_audit) = (totals.complete, totals.needs_audit);
     }
     summary.not_restored = report_losses(repository, index, &damage, arguments).await?;

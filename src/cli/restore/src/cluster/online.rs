@@ -51,7 +51,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     let workers = arguments.worker_count(status.disks.len());
     let mut damage = BackupDamage::default();
     let ChunkRestoreTotals { complete, stored, bytes, needs_audit } = Box::pin(
-        ChunkRestoreTarget::Remote(endpoint).restore_chunks(&groups, (repository, &index), workers, &mut damage),
+        ChunkRestoreTarget::Remote(endpoint).restore_chunks(&groups, repository, &index, workers, &mut damage),
     )
     .await?;
     report_losses(repository, &index, &damage, arguments).await?;
@@ -81,7 +81,9 @@ pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
             .await?;
     }
     let groups = api::metadata_groups(endpoint, &status)?;
-    let lost = ChunkRestoreTarget::Remote(endpoint).finish_restore(&groups, false, true).await?;
+    let is_complete = false;
+    let accepts_loss = true;
+    let lost = ChunkRestoreTarget::Remote(endpoint).finish_restore(&groups, is_complete, accepts_loss).await?;
     print_json_or_text(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
         outln!("Abandoned the restore of backup {backup}, with {} missing.", format_count(lost, "chunk"));
         outln!(
@@ -158,7 +160,8 @@ mod tests {
         let fits = |redundancy: &str, up, chunk_bytes, logical_bytes| {
             let disks =
                 (0..6).map(|at| ReportedDisk { capacity: Some(100), up: at < up, ..ReportedDisk::default() }).collect();
-            let (redundancy, redundancy_in_effect) = (redundancy.to_owned(), redundancy.to_owned());
+            let redundancy = redundancy.to_owned();
+            let redundancy_in_effect = redundancy.clone();
             let mut status =
                 HealthReport { copies: 3, redundancy, redundancy_in_effect, disks, ..HealthReport::default() };
             status.space.logical_bytes = logical_bytes;

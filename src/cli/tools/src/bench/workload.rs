@@ -99,7 +99,7 @@ pub struct BenchObjects {
 }
 
 impl BenchObjects {
-    pub fn new(store: Arc<RemoteStore>, (bucket, prefix): (&str, &str), size: u64, count: u64) -> Self {
+    pub fn new(store: Arc<RemoteStore>, bucket: &str, prefix: &str, size: u64, count: u64) -> Self {
         let mut random_bytes = vec![0; RANDOM_BUFFER_LEN];
         rand::rng().fill_bytes(&mut random_bytes);
         let bucket = bucket.to_owned();
@@ -279,14 +279,14 @@ impl BenchObjects {
     async fn copy(&self, source: &str, key: &str) -> Result<OperationCounts> {
         let mut request = self.build_request(Method::PUT, key);
         request.headers.insert("x-amz-copy-source", HeaderValue::try_from(format!("/{}/{source}", self.bucket))?);
-        self.send_xml(request, String::new(), ("CopyObjectResult", "ETag")).await?;
+        self.send_xml(request, String::new(), "CopyObjectResult", "ETag").await?;
         Ok(OperationCounts { keys: 1, bytes_read: 0, bytes_stored: self.size })
     }
 
     async fn put_multipart(&self, key: &str) -> Result<OperationCounts> {
         let request_with = |method, query| RemoteRequest { query, ..self.build_request(method, key) };
         let create = request_with(Method::POST, vec![("uploads", String::new())]);
-        let upload = self.send_xml(create, String::new(), ("InitiateMultipartUploadResult", "UploadId")).await?;
+        let upload = self.send_xml(create, String::new(), "InitiateMultipartUploadResult", "UploadId").await?;
         let upload = ("uploadId", upload.context("the response has no upload ID")?);
         self.uploads.lock().insert(key.to_owned(), upload.1.clone());
         let mut parts = XmlDocument::new("CompleteMultipartUpload");
@@ -300,7 +300,8 @@ impl BenchObjects {
         self.send_xml(
             request_with(Method::POST, vec![upload]),
             parts.finish(),
-            ("CompleteMultipartUploadResult", "ETag"),
+            "CompleteMultipartUploadResult",
+            "ETag",
         )
         .await?;
         self.uploads.lock().remove(key);
@@ -328,7 +329,8 @@ impl BenchObjects {
         &self,
         request: RemoteRequest<'_>,
         text: String,
-        (root, element): (&str, &str),
+        root: &str,
+        element: &str,
     ) -> Result<Option<String>> {
         let response = self.store.send_streaming(request, text.len() as u64, text.into()).await?.bytes().await?;
         let mut value = None;

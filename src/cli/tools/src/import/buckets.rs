@@ -12,7 +12,7 @@ use super::treatment::SettingProbe;
 
 /// The settings through which a bucket can grant access to anyone. An ACL's first grant is the owner's own.
 const ACCESS_GRANTING_SETTINGS: [(SettingProbe, &str); 2] =
-    [(("policy", "\"Allow\""), "policy"), (("acl", "</Grant><Grant>"), "ACL")];
+    [(SettingProbe::new("policy", "\"Allow\""), "policy"), (SettingProbe::new("acl", "</Grant><Grant>"), "ACL")];
 
 /// Returns the buckets to import: those in `requested`, which must exist, or else all that the source lists.
 pub async fn select_for_import(source: &RemoteStore, requested: &[String]) -> Result<Vec<String>> {

@@ -38,23 +38,27 @@ const PLACEHOLDER_RETENTION: Duration = Duration::HOUR;
 pub const SSE_HEADER: &str = "x-amz-server-side-encryption";
 
 /// A conditional header that prevents overwriting anything written since the target was listed.
-pub struct OverwriteGuard(HeaderName, HeaderValue);
+pub struct OverwriteGuard {
+    name: HeaderName,
+    value: HeaderValue,
+}
 
 impl OverwriteGuard {
     /// Returns the guard for an object key whose versions in the target are `target_versions`, oldest first.
     pub fn for_target_versions(target_versions: &[RemoteVersion]) -> Option<Self> {
         match target_versions.last() {
             Some(newest) if !newest.is_marker => Self::if_match(&newest.etag),
-            _ => Some(Self(header::IF_NONE_MATCH, HeaderValue::from_static("*"))),
+            _ => Some(Self { name: header::IF_NONE_MATCH, value: HeaderValue::from_static("*") }),
         }
     }
 
     fn if_match(etag: &str) -> Option<Self> {
-        Some(Self(header::IF_MATCH, HeaderValue::try_from(format!("\"{}\"", etag.trim_matches('"'))).ok()?))
+        let value = HeaderValue::try_from(format!("\"{}\"", etag.trim_matches('"'))).ok()?;
+        Some(Self { name: header::IF_MATCH, value })
     }
 
     fn header(&self) -> (HeaderName, HeaderValue) {
-        (self.0.clone(), self.1.clone())
+        (self.name.clone(), self.value.clone())
     }
 }
 
@@ -135,7 +139,7 @@ impl BucketPair {
     ) -> Result<Option<OverwriteGuard>> {
         if version.is_marker {
             let mut headers = self.preservation.time_headers(version);
-            headers.extend(guard.filter(|guard| guard.0 == header::IF_MATCH).map(OverwriteGuard::header));
+            headers.extend(guard.filter(|guard| guard.name == header::IF_MATCH).map(OverwriteGuard::header));
             let request = RemoteRequest {
                 method: Method::DELETE,
                 bucket: &self.bucket,

@@ -152,7 +152,6 @@ pub(super) async fn import(
         }
     }
     let export = &export;
-    let (policies, groups, users) = Default::default();
     let admin = MinioAdminClient::new(target, options.dry_run);
     let mut importer = IdentityImporter {
         export,
@@ -161,9 +160,9 @@ pub(super) async fn import(
         overwrite,
         is_strict: options.is_strict(),
         counts,
-        imported_policies: policies,
-        imported_groups: groups,
-        imported_users: users,
+        imported_policies: BTreeMap::new(),
+        imported_groups: BTreeSet::new(),
+        imported_users: BTreeSet::new(),
     };
     for (name, policy) in &export.policies {
         let target_name = name_in_target(export, name, policy);

@@ -20,8 +20,19 @@ const MINIO_DEFAULTS_NOTE: &str = "MinIO's defaults, which allow browser request
 #[derive(Default)]
 pub struct ImportOmissions {
     lines: Mutex<Vec<String>>,
-    /// For each bucket and attribute that was not copied: the number of versions affected, and their smallest key.
-    attributes: Mutex<BTreeMap<(String, String), (u64, String)>>,
+    attributes: Mutex<BTreeMap<OmittedAttribute, AffectedVersions>>,
+}
+
+/// An attribute that was not copied for some versions of a bucket.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OmittedAttribute {
+    bucket: String,
+    attribute: String,
+}
+
+struct AffectedVersions {
+    count: u64,
+    smallest_key: String,
 }
 
 impl ImportOmissions {
@@ -38,14 +49,16 @@ impl ImportOmissions {
     pub fn add_missing_attributes(&self, bucket: &str, key: &str, missing: Vec<String>) {
         for attribute in missing {
             let mut attributes = self.attributes.lock();
-            let mut map_key = (bucket.to_owned(), attribute);
+            let mut map_key = OmittedAttribute { bucket: bucket.to_owned(), attribute };
             if attributes.len() >= MAX_TRACKED_ATTRIBUTES && !attributes.contains_key(&map_key) {
-                "further attributes".clone_into(&mut map_key.1);
+                "further attributes".clone_into(&mut map_key.attribute);
             }
-            let (count, first) = attributes.entry(map_key).or_insert_with(|| (0, key.to_owned()));
-            *count += 1;
-            if key < first.as_str() {
-                key.clone_into(first);
+            let affected = attributes
+                .entry(map_key)
+                .or_insert_with(|| AffectedVersions { count: 0, smallest_key: key.to_owned() });
+            affected.count += 1;
+            if key < affected.smallest_key.as_str() {
+                key.clone_into(&mut affected.smallest_key);
             }
         }
     }
@@ -65,13 +78,11 @@ impl ImportOmissions {
             anyhow::Ok(is_set && !matches!(settings::read_setting(target, bucket, *setting).await, Ok(Some(_))))
         });
         let mut unreadable = Vec::new();
-        for (((subresource, _), description), is_missing) in
-            uncopied.iter().zip(futures::future::join_all(checks).await)
-        {
+        for ((setting, description), is_missing) in uncopied.iter().zip(futures::future::join_all(checks).await) {
             match is_missing {
                 Ok(true) => self.add(format!("{bucket}: {description}")),
                 Ok(false) => {}
-                Err(_) => unreadable.push(*subresource),
+                Err(_) => unreadable.push(setting.subresource),
             }
         }
         for extension in if product == StoreProduct::Cairn { treatment::cairn_only_settings() } else { Vec::new() } {
@@ -111,7 +122,9 @@ impl ImportOmissions {
 
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.lines.lock().clone();
-        for ((bucket, attribute), (count, key)) in &*self.attributes.lock() {
+        for (OmittedAttribute { bucket, attribute }, AffectedVersions { count, smallest_key: key }) in
+            &*self.attributes.lock()
+        {
             lines.push(match count {
                 1 => format!("{bucket}: {attribute} of {key}"),
                 _ => format!("{bucket}: {attribute} of {count} versions, such as {key}"),

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use cairn_gateway_remote::plan::is_copy_of_version;
 
-use super::BucketImport;
 use super::list::RemoteVersion;
+use super::objects::BucketImport;
 use super::preserve::parse_lineage;
 use super::report::download_sha256;
 

@@ -7,9 +7,9 @@ use cairn_cli_common::store::{ThrottleBackoff, error_status};
 use cairn_gateway_remote::plan::{is_copy_of_version, pair_with_copies};
 use http::Method;
 
-use super::BucketImport;
 use super::attributes::VersionRef;
 use super::list::{BucketLister, RemoteVersion};
+use super::objects::BucketImport;
 
 /// A version is damaged if this many reads fail. One failure may be a dropped connection.
 const MAX_READ_ATTEMPTS: u32 = 2;

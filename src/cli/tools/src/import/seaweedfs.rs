@@ -102,18 +102,22 @@ async fn list_versions_by_folder(
 ) -> Result<()> {
     let mut pending = vec![(String::new(), (String::new(), String::new()))];
     while let Some((folder, after)) = pending.pop() {
+        let (after_key, after_version) = &after;
         let (mut entries, is_truncated) =
-            BucketLister::for_prefix(store, bucket, folder.clone()).fetch_folder_page(&after).await?;
+            BucketLister::for_prefix(store, bucket, folder.clone()).fetch_folder_page(after_key, after_version).await?;
         if is_truncated {
             // Keep only the first half of the page. The page may end with the folder `a/` although the smaller key
             // `a-1` was not reached, and its first half has no such folder.
             entries.truncate(entries.len().div_ceil(2));
             let (last, version) = entries.last().cloned().unwrap_or_default();
             let next = (last.clone(), version.unwrap_or_default().id);
-            ensure!(!last.is_empty() && last >= after.0 && next != after, "the listing of {folder:?} does not advance");
+            ensure!(
+                !last.is_empty() && last >= *after_key && next != after,
+                "the listing of {folder:?} does not advance"
+            );
             for key in keys_sorting_later(&last, folder.len()) {
                 // Keys up to the marker were already requested for an earlier page.
-                if key <= after.0 {
+                if key <= *after_key {
                     continue;
                 }
                 // SeaweedFS matches the prefix against the name in its directory, which is `KEY.versions`.

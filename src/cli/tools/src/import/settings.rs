@@ -15,9 +15,9 @@ use super::export::normalize_policy;
 use super::policy::translate_minio_policy;
 use super::treatment::{self, SettingProbe, SettingStage};
 
-const VERSIONING: SettingProbe = ("versioning", "<Status>");
-const DEFAULT_RETENTION: SettingProbe = ("object-lock", "<Rule>");
-const LIFECYCLE: SettingProbe = ("lifecycle", "<Rule>");
+pub const VERSIONING: SettingProbe = SettingProbe::new("versioning", "<Status>");
+const DEFAULT_RETENTION: SettingProbe = SettingProbe::new("object-lock", "<Rule>");
+const LIFECYCLE: SettingProbe = SettingProbe::new("lifecycle", "<Rule>");
 
 const OTHER_OWNER_MESSAGE: &str = "the target bucket belongs to another user; pass --any-owner to write to it anyway";
 
@@ -55,23 +55,19 @@ impl<'a> BucketSettingsImporter<'a> {
         overwrite: bool,
         is_minio: bool,
     ) -> Self {
-        let (problems, notes, differences, replaced) = Default::default();
-        let target_exists = true;
-        let dry_run_plan = None;
-        let final_versioning = None;
         Self {
             source,
             target,
             bucket,
             overwrite,
-            problems,
-            notes,
-            differences,
-            replaced,
-            target_exists,
-            dry_run_plan,
+            problems: Vec::new(),
+            notes: Vec::new(),
+            differences: Vec::new(),
+            replaced: BTreeSet::new(),
+            target_exists: true,
+            dry_run_plan: None,
             is_minio,
-            final_versioning,
+            final_versioning: None,
         }
     }
 
@@ -150,7 +146,7 @@ impl<'a> BucketSettingsImporter<'a> {
     /// Applies the settings that must follow the objects.
     pub async fn apply_after_objects(&mut self) {
         if let Some(document) = self.final_versioning.take() {
-            self.put_or_record_problem(VERSIONING.0, &document).await;
+            self.put_or_record_problem(VERSIONING.subresource, &document).await;
         }
         self.import_stage(SettingStage::AfterObjects).await;
     }
@@ -161,7 +157,7 @@ impl<'a> BucketSettingsImporter<'a> {
         let Some(in_source) = read_setting(self.source, self.bucket, VERSIONING).await? else { return Ok(()) };
         let in_target = self.read_target(VERSIONING).await?;
         if !in_target.as_ref().is_some_and(|in_target| document_contains(in_target, ">Enabled<")) {
-            self.put_setting(VERSIONING.0, VERSIONING_ENABLED_XML).await.context("versioning")?;
+            self.put_setting(VERSIONING.subresource, VERSIONING_ENABLED_XML).await.context("versioning")?;
             let final_document = if self.overwrite { in_source } else { in_target.unwrap_or(in_source) };
             self.final_versioning =
                 Some(final_document).filter(|final_document| !document_contains(final_document, ">Enabled<"));
@@ -181,7 +177,7 @@ impl<'a> BucketSettingsImporter<'a> {
         for setting in &treatment::settings_to_copy(stage) {
             match (self.read_target(*setting).await, self.read_source(*setting).await) {
                 (Ok(in_target), Ok(Some(document))) if in_target.is_none() || self.overwrite => {
-                    let document = match (setting.0, document.strip_prefix(b"{\"ID\":")) {
+                    let document = match (setting.subresource, document.strip_prefix(b"{\"ID\":")) {
                         ("notification", _) => self.remove_unknown_events(&document),
                         // MinIO spells `Id` as `ID`. It is still untranslated here if MinIO is imported as a generic S3
                         // store.
@@ -189,7 +185,7 @@ impl<'a> BucketSettingsImporter<'a> {
                         _ => document,
                     };
                     if self.dry_run_plan.is_none() || would_change(in_target.as_ref(), &document) {
-                        all_succeeded &= self.put_or_record_problem(setting.0, &document).await;
+                        all_succeeded &= self.put_or_record_problem(setting.subresource, &document).await;
                     }
                     if let Some(before) =
                         in_target.filter(|in_target| self.dry_run_plan.is_none() && *in_target != document)
@@ -198,18 +194,18 @@ impl<'a> BucketSettingsImporter<'a> {
                     }
                 }
                 (Ok(Some(_)), Ok(None)) if stage != SettingStage::Protective => {
-                    self.differences.push((setting.0, "it is set in the target, but not in the source"));
+                    self.differences.push((setting.subresource, "it is set in the target, but not in the source"));
                 }
                 (Ok(Some(in_target)), Ok(Some(in_source)))
-                    if setting.0 == "policy"
+                    if setting.subresource == "policy"
                         && stage != SettingStage::Protective
                         && !is_same_document(&in_target, &in_source) =>
                 {
-                    self.differences.push((setting.0, "it differs in the target; see --overwrite"));
+                    self.differences.push((setting.subresource, "it differs in the target; see --overwrite"));
                 }
                 // A cluster that encrypts everything reports an encryption setting for every bucket.
                 (Ok(Some(in_target)), Ok(Some(in_source)))
-                    if setting.0 == "encryption"
+                    if setting.subresource == "encryption"
                         && document_contains(&in_source, "aws:kms")
                         && !document_contains(&in_target, "aws:kms") =>
                 {
@@ -220,7 +216,7 @@ impl<'a> BucketSettingsImporter<'a> {
                 (Ok(_), Ok(_)) => {}
                 (Err(error), _) | (_, Err(error)) => {
                     all_succeeded = false;
-                    self.problems.push(format!("{}: {error:#}", setting.0));
+                    self.problems.push(format!("{}: {error:#}", setting.subresource));
                 }
             }
         }
@@ -233,7 +229,7 @@ impl<'a> BucketSettingsImporter<'a> {
         match self.read_target(setting).await {
             Ok(Some(after)) if is_same_document(before, &after) => {}
             Ok(_) => {
-                self.replaced.insert(setting.0);
+                self.replaced.insert(setting.subresource);
             }
             Err(error) => self.problems.push(format!("{error:#}")),
         }
@@ -242,7 +238,7 @@ impl<'a> BucketSettingsImporter<'a> {
     /// Returns the source's setting, translated if it is a MinIO policy.
     async fn read_source(&self, setting: SettingProbe) -> Result<Option<Bytes>> {
         match read_setting(self.source, self.bucket, setting).await? {
-            Some(policy) if self.is_minio && setting.0 == "policy" => Ok(Some(
+            Some(policy) if self.is_minio && setting.subresource == "policy" => Ok(Some(
                 translate_minio_policy(&serde_json::from_slice(&policy)?, PolicyKind::Bucket)?.to_string().into(),
             )),
             document => Ok(document),
@@ -317,7 +313,7 @@ pub async fn has_versioning(store: &RemoteStore, bucket: &str) -> Result<bool> {
 /// # Errors
 /// The setting cannot be read.
 pub async fn has_object_lock(store: &RemoteStore, bucket: &str) -> Result<bool> {
-    Ok(read_setting(store, bucket, ("object-lock", ">Enabled<")).await?.is_some())
+    Ok(read_setting(store, bucket, SettingProbe::new("object-lock", ">Enabled<")).await?.is_some())
 }
 
 /// Whether a bucket has a default retention.
@@ -333,7 +329,7 @@ pub async fn has_default_retention(store: &RemoteStore, bucket: &str) -> Result<
 /// # Errors
 /// The setting cannot be read.
 pub async fn has_default_encryption(store: &RemoteStore, bucket: &str) -> Result<bool> {
-    Ok(read_setting(store, bucket, ("encryption", "<SSEAlgorithm>")).await?.is_some())
+    Ok(read_setting(store, bucket, SettingProbe::new("encryption", "<SSEAlgorithm>")).await?.is_some())
 }
 
 /// Whether a bucket uses SSE-KMS, whose ETags are not MD5 hashes and cannot identify copies.
@@ -341,32 +337,33 @@ pub async fn has_default_encryption(store: &RemoteStore, bucket: &str) -> Result
 /// # Errors
 /// The setting cannot be read.
 pub async fn uses_sse_kms(store: &RemoteStore, bucket: &str) -> Result<bool> {
-    Ok(read_setting(store, bucket, ("encryption", "aws:kms")).await?.is_some())
+    Ok(read_setting(store, bucket, SettingProbe::new("encryption", "aws:kms")).await?.is_some())
 }
 
 /// Returns a setting's document, or `None` if it is not configured.
 ///
 /// # Errors
 /// The store refuses to show the setting.
-pub async fn read_setting(
-    store: &RemoteStore,
-    bucket: &str,
-    (subresource, marker): SettingProbe,
-) -> Result<Option<Bytes>> {
+pub async fn read_setting(store: &RemoteStore, bucket: &str, setting: SettingProbe) -> Result<Option<Bytes>> {
     let request = RemoteRequest {
         method: Method::GET,
         bucket,
-        query: vec![(subresource, String::new())],
+        query: vec![(setting.subresource, String::new())],
         ..RemoteRequest::default()
     };
     match store.fetch_document(&request).await {
-        Ok(document) => Ok(Some(document).filter(|document| document_contains(document, marker))),
+        Ok(document) => Ok(Some(document).filter(|document| document_contains(document, setting.marker))),
         Err(error) if s3_error_code(&error).is_some_and(means_not_configured) => Ok(None),
         // Garage reports a missing setting without an error code.
-        Err(error) if matches!((subresource, s3_error_code(&error)), ("cors" | "lifecycle", Some("404 Not Found"))) => {
+        Err(error)
+            if matches!(
+                (setting.subresource, s3_error_code(&error)),
+                ("cors" | "lifecycle", Some("404 Not Found"))
+            ) =>
+        {
             Ok(None)
         }
-        Err(error) => Err(error.context(format!("{subresource} cannot be read"))),
+        Err(error) => Err(error.context(format!("{} cannot be read", setting.subresource))),
     }
 }
 

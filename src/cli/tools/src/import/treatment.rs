@@ -1,10 +1,21 @@
 //! Decides for every bucket setting whether the import copies it or names it as not copied. No I/O.
 
 use cairn_gateway_protocol::bucket_settings::describe_setting;
-use cairn_storage_api::meta::record::BucketSetting as Stored;
+use cairn_storage_api::meta::record::BucketSetting;
 
-/// A subresource, and the text that its document must contain for the setting to count as configured.
-pub type SettingProbe = (&'static str, &'static str);
+/// How to find out whether a bucket has a setting.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SettingProbe {
+    pub subresource: &'static str,
+    /// The text that the subresource's document must contain for the setting to count as configured.
+    pub marker: &'static str,
+}
+
+impl SettingProbe {
+    pub const fn new(subresource: &'static str, marker: &'static str) -> Self {
+        Self { subresource, marker }
+    }
+}
 
 /// When a setting is copied.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,59 +49,62 @@ pub struct CairnOnlySetting {
 
 /// Features of a source bucket that are not settings in Cairn.
 const UNSUPPORTED_FEATURES: &[(SettingProbe, &str)] = &[
-    (("accelerate", ">Enabled</Status>"), "transfer acceleration"),
-    (("intelligent-tiering", "<IntelligentTieringConfiguration"), "the Intelligent-Tiering configurations"),
-    (("requestPayment", ">Requester<"), "Requester Pays"),
-    (("uploads", "<Upload>"), "the unfinished multipart uploads"),
+    (SettingProbe::new("accelerate", ">Enabled</Status>"), "transfer acceleration"),
+    (
+        SettingProbe::new("intelligent-tiering", "<IntelligentTieringConfiguration"),
+        "the Intelligent-Tiering configurations",
+    ),
+    (SettingProbe::new("requestPayment", ">Requester<"), "Requester Pays"),
+    (SettingProbe::new("uploads", "<Upload>"), "the unfinished multipart uploads"),
 ];
 
-fn treatments_for(setting: Stored) -> &'static [SettingTreatment] {
+fn treatments_for(setting: BucketSetting) -> &'static [SettingTreatment] {
     use SettingStage::{AfterObjects, BeforeObjects, Protective};
     use SettingTreatment::{Copied, Reported, ReportedFromCairn};
     match setting {
-        Stored::PublicAccessBlock => &[Copied(Protective, "<PublicAccessBlockConfiguration")],
-        Stored::Encryption => &[Copied(Protective, "<Rule>")],
+        BucketSetting::PublicAccessBlock => &[Copied(Protective, "<PublicAccessBlockConfiguration")],
+        BucketSetting::Encryption => &[Copied(Protective, "<Rule>")],
         // Only a policy that denies protects the bucket.
-        Stored::Policy => &[Copied(Protective, "\"Deny\""), Copied(BeforeObjects, "{")],
-        Stored::Tagging => &[Copied(BeforeObjects, "<Tag>")],
-        Stored::Cors => &[Copied(BeforeObjects, "<CORSRule>")],
+        BucketSetting::Policy => &[Copied(Protective, "\"Deny\""), Copied(BeforeObjects, "{")],
+        BucketSetting::Tagging => &[Copied(BeforeObjects, "<Tag>")],
+        BucketSetting::Cors => &[Copied(BeforeObjects, "<CORSRule>")],
         // Object Lock is enabled when the bucket is created; its rule is the default retention.
-        Stored::ObjectLock | Stored::Lifecycle => &[Copied(AfterObjects, "<Rule>")],
-        Stored::Notification => &[Copied(AfterObjects, "<Event>")],
-        Stored::Website => &[Copied(AfterObjects, "<WebsiteConfiguration")],
-        Stored::Logging => &[Copied(AfterObjects, "<LoggingEnabled>")],
-        // `Settings::enable_versioning_for_import` copies the status.
-        Stored::Versioning => &[
+        BucketSetting::ObjectLock | BucketSetting::Lifecycle => &[Copied(AfterObjects, "<Rule>")],
+        BucketSetting::Notification => &[Copied(AfterObjects, "<Event>")],
+        BucketSetting::Website => &[Copied(AfterObjects, "<WebsiteConfiguration")],
+        BucketSetting::Logging => &[Copied(AfterObjects, "<LoggingEnabled>")],
+        // `BucketSettingsImporter::enable_versioning_for_import` copies the status.
+        BucketSetting::Versioning => &[
             Reported("<ExcludedPrefixes>", "the prefixes that are excluded from versioning"),
             Reported("<MfaDelete>Enabled", "MFA delete"),
         ],
-        Stored::Abac => &[Reported(">Enabled</Status>", "access by the bucket's tags (ABAC)")],
+        BucketSetting::Abac => &[Reported(">Enabled</Status>", "access by the bucket's tags (ABAC)")],
         // The first grant is the owner's own, so only a second one counts.
-        Stored::Acl => &[Reported("</Grant><Grant>", "the bucket's ACL")],
-        Stored::Analytics => &[Reported("<AnalyticsConfiguration", "the analytics configurations")],
-        Stored::Inventory => &[Reported("<InventoryConfiguration", "the inventory configurations")],
-        Stored::Metrics => &[Reported("<MetricsConfiguration", "the metrics configurations")],
-        Stored::OwnershipControls => &[
+        BucketSetting::Acl => &[Reported("</Grant><Grant>", "the bucket's ACL")],
+        BucketSetting::Analytics => &[Reported("<AnalyticsConfiguration", "the analytics configurations")],
+        BucketSetting::Inventory => &[Reported("<InventoryConfiguration", "the inventory configurations")],
+        BucketSetting::Metrics => &[Reported("<MetricsConfiguration", "the metrics configurations")],
+        BucketSetting::OwnershipControls => &[
             Reported(">BucketOwnerPreferred<", "the object ownership BucketOwnerPreferred"),
             Reported(">ObjectWriter<", "the object ownership ObjectWriter"),
         ],
-        Stored::Replication => &[Reported("<Rule>", "the replication rules")],
-        Stored::Grants => {
+        BucketSetting::Replication => &[Reported("<Rule>", "the replication rules")],
+        BucketSetting::Grants => {
             &[ReportedFromCairn(CairnOnlySetting { route: "grants", field: "grants", description: "the grants" })]
         }
-        Stored::StorageRules => &[ReportedFromCairn(CairnOnlySetting {
+        BucketSetting::StorageRules => &[ReportedFromCairn(CairnOnlySetting {
             route: "admin/v1/storage-rules",
             field: "rules",
             description: "the storage rules",
         })],
         // Internal state, which the target keeps for itself.
-        Stored::Keys | Stored::Listened | Stored::Fork => &[],
+        BucketSetting::Keys | BucketSetting::Listened | BucketSetting::Fork => &[],
     }
 }
 
 /// Returns every treatment with its setting's subresource.
 fn all_treatments() -> impl Iterator<Item = (Option<&'static str>, &'static SettingTreatment)> {
-    Stored::ALL.into_iter().flat_map(|setting| {
+    BucketSetting::ALL.into_iter().flat_map(|setting| {
         treatments_for(setting).iter().map(move |treatment| (describe_setting(setting).subresource, treatment))
     })
 }
@@ -98,11 +112,13 @@ fn all_treatments() -> impl Iterator<Item = (Option<&'static str>, &'static Sett
 /// Returns the settings to copy at a stage, in order.
 pub fn settings_to_copy(stage: SettingStage) -> Vec<SettingProbe> {
     let mut settings = Vec::from_iter(all_treatments().filter_map(|(subresource, treatment)| match *treatment {
-        SettingTreatment::Copied(copy_stage, text) if copy_stage == stage => Some((subresource?, text)),
+        SettingTreatment::Copied(copy_stage, text) if copy_stage == stage => {
+            Some(SettingProbe::new(subresource?, text))
+        }
         _ => None,
     }));
     // The public access block must be in place before the policy that it restricts.
-    settings.sort_by_key(|(subresource, _)| *subresource == "policy");
+    settings.sort_by_key(|setting| setting.subresource == "policy");
     settings
 }
 
@@ -110,7 +126,7 @@ pub fn settings_to_copy(stage: SettingStage) -> Vec<SettingProbe> {
 pub fn uncopied_settings() -> Vec<(SettingProbe, &'static str)> {
     let mut settings = UNSUPPORTED_FEATURES.to_vec();
     settings.extend(all_treatments().filter_map(|(subresource, treatment)| match *treatment {
-        SettingTreatment::Reported(text, description) => Some(((subresource?, text), description)),
+        SettingTreatment::Reported(text, description) => Some((SettingProbe::new(subresource?, text), description)),
         _ => None,
     }));
     settings.sort_unstable();

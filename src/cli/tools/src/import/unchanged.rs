@@ -23,7 +23,7 @@ pub async fn list_options_for_minio(pair: &BucketPair, quick: bool) -> ImportLis
         // Cairn does not list legal holds.
         with_metadata: !quick && !pair.target_has_locks && !pair.source_has_locks,
         only_current: matches!(
-            settings::read_setting(&pair.source, &pair.bucket, ("versioning", "<Status>")).await,
+            settings::read_setting(&pair.source, &pair.bucket, settings::VERSIONING).await,
             Ok(None)
         ),
     }

@@ -18,7 +18,8 @@ use super::{SiteCommandArgs, identities};
 pub(super) async fn converge(
     outcome: &mut SiteSyncOutcome,
     common: &SiteCommandArgs,
-    (from, to): (&mut SiteConnection, &mut SiteConnection),
+    from: &mut SiteConnection,
+    to: &mut SiteConnection,
     mut names: BTreeSet<String>,
     build_plan: impl Fn(&mut SiteSyncPlan, &SiteState, &SiteState, &BTreeSet<String>),
 ) -> Result<Option<BTreeSet<String>>> {

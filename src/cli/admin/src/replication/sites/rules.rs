@@ -142,10 +142,11 @@ pub(super) struct ReplicationLink<'a> {
 }
 
 impl ReplicationLink<'_> {
-    /// Plans the one rule that sends everything in `bucket`. Rules for other destinations stay. A `overwrite_reason` makes the
-    /// change need `--overwrite`.
+    /// Plans the one rule that sends everything in `bucket`. Rules for other destinations stay. An
+    /// `overwrite_reason` makes the change need `--overwrite`.
     pub fn plan_rule(&self, plan: &mut SiteSyncPlan, bucket: &str, role: SiteRole, overwrite_reason: Option<&str>) {
-        self.plan_put_rule(plan, bucket, (role, role == SiteRole::Primary), overwrite_reason);
+        let existing_objects = role == SiteRole::Primary;
+        self.plan_put_rule(plan, bucket, role, existing_objects, overwrite_reason);
     }
 
     /// Plans the rule that queues a standby's writes for the primary. A repeated failover keeps its time.
@@ -155,14 +156,15 @@ impl ReplicationLink<'_> {
     pub fn plan_takeover(&self, plan: &mut SiteSyncPlan, bucket: &str, has_lost_data: bool) {
         let since_ms =
             self.sender.role(bucket, self.target).and_then(SiteRole::failover_ms).unwrap_or(self.sender.site.now_ms);
-        self.plan_put_rule(plan, bucket, (SiteRole::FailedOver { since_ms }, has_lost_data), None);
+        self.plan_put_rule(plan, bucket, SiteRole::FailedOver { since_ms }, has_lost_data, None);
     }
 
     fn plan_put_rule(
         &self,
         plan: &mut SiteSyncPlan,
         bucket: &str,
-        (role, existing_objects): (SiteRole, bool),
+        role: SiteRole,
+        existing_objects: bool,
         overwrite_reason: Option<&str>,
     ) {
         let item = format!("buckets.{bucket}");
@@ -185,7 +187,7 @@ impl ReplicationLink<'_> {
             SiteRole::Standby => format!("hand back to {target}"),
         };
         description.extend(overwrite_reason.map(|overwrite_reason| format!(", although {overwrite_reason}")));
-        match self.build_rules_document(bucket, (role, existing_objects), old.first()) {
+        match self.build_rules_document(bucket, role, existing_objects, old.first()) {
             Ok(document) => {
                 let call = UnsignedRequest::for_bucket(Method::PUT, bucket, "replication").with_body(document);
                 plan.add_change(&item, description, overwrite_reason.is_some(), SiteSyncStep::Send(self.side, call));
@@ -197,7 +199,8 @@ impl ReplicationLink<'_> {
     fn build_rules_document(
         &self,
         bucket: &str,
-        (role, existing_objects): (SiteRole, bool),
+        role: SiteRole,
+        existing_objects: bool,
         old: Option<&ReplicationRule>,
     ) -> Result<String> {
         let mut configuration =

@@ -113,7 +113,7 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
         self::plan_standby(plan, from, to, target, names);
     };
     let copy_result = if is_established {
-        partial::converge(&mut outcome, &common, (&mut primary, &mut standby), names, build_plan).await
+        partial::converge(&mut outcome, &common, &mut primary, &mut standby, names, build_plan).await
     } else {
         let plan_all = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
         outcome.converge(&common, &mut primary, Some(&mut standby), plan_all).await?;
