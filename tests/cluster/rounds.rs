@@ -188,7 +188,7 @@ impl FaultTestbed {
         }
     }
 
-    /// Undoes `prepare`.
+    /// Undoes `prepare_for`.
     async fn clean_up(&mut self) {
         if self.power.is_some() {
             self.stop_all().await;

@@ -1,4 +1,4 @@
-//! Faults that damage segment files. Neither asks for a repair: the cluster must find and repair the damage itself.
+//! Faults that damage segment files. Neither requests a repair: the cluster must find and repair the damage itself.
 
 use std::fs;
 use std::path::PathBuf;

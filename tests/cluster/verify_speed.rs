@@ -144,7 +144,8 @@ async fn a_scrub_ends_within_four_weeks_of_the_last_one_across_a_restart() {
 async fn time_with_clients(
     server: &TestServer,
     clients: usize,
-    (objects, len): (usize, usize),
+    objects: usize,
+    len: usize,
     work: impl Future<Output = ()>,
 ) -> (f64, Duration) {
     const BLOCK_LEN: usize = 64 << 10;
@@ -179,10 +180,11 @@ async fn time_with_clients(
 async fn measure_verify_and_scrub(len: usize) {
     const BYTES: usize = 128 * MIB;
     const CLIENTS: usize = 4;
-    let data = (BYTES / len, len);
-    let Some(mut setup) = HardDiskServer::start(1, &[], data.0 as u64, len).await else { return };
+    let objects = BYTES / len;
+    let Some(mut setup) = HardDiskServer::start(1, &[], objects as u64, len).await else { return };
     setup.restart_cold(DiskTiming::HardDisk).await;
-    let (_, p99) = time_with_clients(&setup.server, CLIENTS, data, tokio::time::sleep(Duration::from_secs(3))).await;
+    let (_, p99) =
+        time_with_clients(&setup.server, CLIENTS, objects, len, tokio::time::sleep(Duration::from_secs(3))).await;
     println!("{CLIENTS} clients alone: p99 {p99:.0?}");
     for (name, clients) in [("verify", 0), ("scrub", 0), ("verify", CLIENTS), ("scrub", CLIENTS)] {
         setup.restart_cold(DiskTiming::HardDisk).await;
@@ -195,10 +197,10 @@ async fn measure_verify_and_scrub(len: usize) {
             let has_read_all = async || server.sum_metric("cairn_scrub_bytes_total", "").await >= BYTES as f64;
             eventually("the scrub reads every chunk", 3 * TIMEOUT, has_read_all).await;
         };
-        let (seconds, p99) = time_with_clients(server, clients, data, work).await;
+        let (seconds, p99) = time_with_clients(server, clients, objects, len, work).await;
         let rate = BYTES as f64 / 1e6 / seconds;
         let seeks = setup.volumes[0].disk_activity().seeks;
-        println!("{name} of {} pieces, {clients} clients: {rate:.1} MB/s, {seeks} seeks, p99 {p99:.0?}", data.0);
+        println!("{name} of {objects} pieces, {clients} clients: {rate:.1} MB/s, {seeks} seeks, p99 {p99:.0?}");
     }
     setup.stop();
 }

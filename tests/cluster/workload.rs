@@ -116,7 +116,7 @@ impl KeyWorkload {
         shared.completed.load(Ordering::Relaxed)
     }
 
-    /// Like `finish`, but returns the final value of each key.
+    /// Like `stop_and_verify`, but returns the final value of each key.
     pub async fn verify_final_values(self) -> [u64; KEYS] {
         self.shared.stop.store(true, Ordering::Relaxed);
         for client in self.clients {

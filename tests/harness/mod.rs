@@ -243,7 +243,7 @@ pub fn cairn_command() -> Command {
     cairn_command_for(std::env::var_os("CAIRN_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_cairn").into()))
 }
 
-/// Like `cairn`, for another binary such as an older release.
+/// Like `cairn_command`, for another binary such as an older release.
 pub fn cairn_command_for(binary: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CAIRN_")) {

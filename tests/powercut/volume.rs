@@ -163,10 +163,12 @@ impl MemoryVolume {
     }
 
     pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<(), FsError> {
-        let inode = self.lookup(from.0, from.1)?;
-        self.directory(to.0)?;
-        self.directory_mut(from.0)?.current.remove(from.1);
-        self.directory_mut(to.0)?.current.insert(to.1.to_owned(), inode);
+        let (from_directory, from_name) = from;
+        let (to_directory, to_name) = to;
+        let inode = self.lookup(from_directory, from_name)?;
+        self.directory(to_directory)?;
+        self.directory_mut(from_directory)?.current.remove(from_name);
+        self.directory_mut(to_directory)?.current.insert(to_name.to_owned(), inode);
         let owned = |(directory, name): (u64, &OsStr)| (directory, name.to_owned());
         self.unsynced_changes.push(EntryChange::Rename { from: owned(from), to: owned(to), inode });
         Ok(())

@@ -361,6 +361,11 @@ impl BucketAccess {
 }
 
 impl Gateway {
+    #[deprecated(note = "renamed to `refresh_users`")]
+    pub async fn forget_users(&self) {
+        self.refresh_users().await;
+    }
+
     #[deprecated(note = "renamed to `read_directory_entry`")]
     pub async fn directory_entry(&self, pass: AuthorizedPass, name: &str) -> Result<Option<DirectoryEntry>, S3Error> {
         self.read_directory_entry(pass, name).await
@@ -537,20 +542,20 @@ impl AuditLog {
     pub fn begin(
         &self,
         request_id: &str,
-        client: (Option<RemotePeer>, &HeaderMap),
+        (peer, headers): (Option<RemotePeer>, &HeaderMap),
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
-        self.begin_trail(request_id, client, trusted_proxies)
+        self.begin_trail(request_id, peer, headers, trusted_proxies)
     }
 
     #[deprecated(note = "renamed to `begin_traced_trail`")]
     pub fn begin_traced(
         &self,
         request_id: &str,
-        client: (Option<RemotePeer>, &HeaderMap),
+        (peer, headers): (Option<RemotePeer>, &HeaderMap),
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
-        self.begin_traced_trail(request_id, client, trusted_proxies)
+        self.begin_traced_trail(request_id, peer, headers, trusted_proxies)
     }
 }
 
@@ -687,6 +692,11 @@ impl AuthorizedPass {
 }
 
 impl Bucket {
+    #[deprecated(note = "renamed to `new_object_owner_and_acl`")]
+    pub fn take_in(&self, writer: UserId, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
+        self.new_object_owner_and_acl(writer, requested_acl)
+    }
+
     #[deprecated(note = "renamed to `check_object_lock_enabled`")]
     pub fn check_lockable(&self) -> Result<(), S3Error> {
         self.check_object_lock_enabled()
@@ -742,16 +752,16 @@ impl CallerIdentity {
     pub fn guest(
         root: &Self,
         id: UserId,
-        arn_and_user_id: (String, String),
+        (arn, user_id): (String, String),
         rights: IdentityPolicies,
         session: CallerSession,
     ) -> Self {
-        Self::new_guest(root, id, arn_and_user_id, rights, session)
+        Self::new_guest(root, id, arn, user_id, rights, session)
     }
 
     #[deprecated(note = "renamed to `to_federated_user`")]
-    pub fn federated(&self, arn_and_federated_id: (String, String), session: CallerSession) -> Self {
-        self.to_federated_user(arn_and_federated_id, session)
+    pub fn federated(&self, (arn, federated_id): (String, String), session: CallerSession) -> Self {
+        self.to_federated_user(arn, federated_id, session)
     }
 
     #[deprecated(note = "renamed to `with_tags`")]

@@ -1,7 +1,7 @@
 //! The gateway's shared state, and the authorization that guards it.
 //!
 //! [`gateway::Gateway`] holds the cluster client, and only [`gate`] hands it out. Operations and the admin APIs are in
-//! higher crates, so they cannot reach metadata without a [`gate::Access`] or a [`gate::AuthorizedPass`].
+//! higher crates, so they cannot reach metadata without a [`gate::BucketAccess`] or a [`gate::AuthorizedPass`].
 
 pub mod audit;
 pub mod bucket;

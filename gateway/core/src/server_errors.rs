@@ -76,8 +76,9 @@ impl RecentOutcomes {
         let last = bad_intervals
             .last()
             .filter(|last| bad_intervals.len() >= MIN_BAD_INTERVALS && last.start.elapsed() < RECOVERY_DELAY)?;
-        let (failures, requests) =
-            intervals.iter().fold((0, 0), |sum, interval| (sum.0 + interval.failures, sum.1 + interval.requests));
+        let (failures, requests) = intervals.iter().fold((0, 0), |(failures, requests), interval| {
+            (failures + interval.failures, requests + interval.requests)
+        });
         let cause = last.last_cause.trim_end_matches('.');
         Some(ClusterProblem::new(
             "requests-failing",

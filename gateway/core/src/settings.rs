@@ -133,7 +133,7 @@ impl std::fmt::Debug for ConsoleOptions {
     }
 }
 
-/// Configurable request limits. Limits on connections and headers are in `server::Limits`.
+/// Configurable request limits. Limits on connections and headers are in `ServerLimits`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestBounds {
     /// Maximum length of the raw path and query, in bytes. The default is the HTTP parser's limit.

@@ -78,7 +78,7 @@ fn histogram_bucket(elapsed: Duration) -> usize {
 }
 
 /// Counts a finished request. Skips internal, console and admin requests, and listeners, which last indefinitely.
-pub fn record_request(operation: &str, status: u16, (received, sent): (u64, u64), elapsed: Duration) {
+pub fn record_request(operation: &str, status: u16, received: u64, sent: u64, elapsed: Duration) {
     if matches!(operation, "Own" | "Console" | "Admin") || operation.starts_with("Listen") {
         return;
     }

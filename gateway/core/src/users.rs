@@ -160,6 +160,13 @@ struct UserCacheState {
     is_root_unresponsive: bool,
 }
 
+/// An access key that is disabled, or whose user is. It authenticates nothing.
+#[derive(Clone, Copy)]
+struct DisabledAccessKey {
+    user: UserId,
+    created_ms: u64,
+}
+
 /// A snapshot of all users, indexed for lookup.
 struct UserIndex {
     /// The version number of the user table. Compare it only for equality, and only within one cluster generation,
@@ -169,8 +176,7 @@ struct UserIndex {
     /// When the last query was sent that confirmed this table to be current.
     confirmed_at: Instant,
     by_access_key: HashMap<String, Arc<CachedAccessKey>>,
-    /// The user and creation time of each access key that is disabled or whose user is. They authenticate nothing.
-    disabled_keys: HashMap<String, (UserId, u64)>,
+    disabled_keys: HashMap<String, DisabledAccessKey>,
     by_id: HashMap<UserId, Caller>,
     by_name: HashMap<String, Caller>,
     disabled: HashSet<UserId>,
@@ -220,7 +226,7 @@ impl UserIndex {
             let caller = Arc::new(caller);
             by_id.insert(user.id, caller.clone());
             if disabled.contains(&user.id) {
-                disabled_keys.insert(user.access_key, (user.id, user.created_ms));
+                disabled_keys.insert(user.access_key, DisabledAccessKey { user: user.id, created_ms: user.created_ms });
             } else {
                 let cached_key = CachedAccessKey::new(caller, user.secret_key, user.created_ms, None);
                 by_access_key.insert(user.access_key, Arc::new(cached_key));
@@ -228,7 +234,7 @@ impl UserIndex {
         }
         for key in keys {
             if key.disabled || disabled.contains(&key.user) {
-                disabled_keys.insert(key.access_key, (key.user, key.created_ms));
+                disabled_keys.insert(key.access_key, DisabledAccessKey { user: key.user, created_ms: key.created_ms });
                 continue;
             }
             let Some(caller) = by_id.get(&key.user) else { continue };
@@ -330,7 +336,7 @@ impl UserCache {
                 problem: key_problem,
             });
         }
-        let (user, created_ms) = *table.disabled_keys.get(access_key)?;
+        let DisabledAccessKey { user, created_ms } = *table.disabled_keys.get(access_key)?;
         let key_problem =
             if table.disabled.contains(&user) { AccessKeyProblem::UserDisabled } else { AccessKeyProblem::Disabled };
         Some(AccessKeyStatus { owner: table.by_id.get(&user)?.clone(), created_ms, problem: Some(key_problem) })

@@ -8,8 +8,12 @@ use cairn_gateway_outbound::CallFailureKind;
 use cairn_storage_base::backoff::Backoff;
 use tokio::time::Instant;
 
-/// A bucket name and an object key in that bucket.
-pub(crate) type EventObjectKey = (String, String);
+/// The object that an event is about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct EventObjectKey {
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+}
 
 /// Initial and maximum retry delay.
 pub(crate) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -60,7 +64,7 @@ mod tests {
 
     /// Returns the seconds of the first four minutes in which a key that always fails is tried.
     fn attempt_seconds(kind: CallFailureKind) -> Vec<u64> {
-        let key = ("bucket".to_owned(), "key".to_owned());
+        let key = EventObjectKey { bucket: "bucket".to_owned(), key: "key".to_owned() };
         let start = Instant::now();
         let mut failures = KeyFailures::default();
         let is_tried = |second: &u64| {

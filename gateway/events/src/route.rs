@@ -235,7 +235,7 @@ impl EventRoute {
                     Ok(()) => EventDisposition::Delivered,
                     Err(failure) if failure.kind == CallFailureKind::Refused => {
                         target.refusal_counter().increment(1);
-                        tracing::error!(target = target.name, bucket = key.0, key = key.1, error = %failure, "dropped an event that the target rejects");
+                        tracing::error!(target = target.name, bucket = key.bucket, key = key.key, error = %failure, "dropped an event that the target rejects");
                         EventDisposition::Refused
                     }
                     Err(failure) => {
@@ -253,7 +253,7 @@ impl EventRoute {
         if let Some(failure) = round.target_failure() {
             return PassOutcome::TargetFailed { failure: failure.clone(), has_progressed: round.has_progressed };
         }
-        for FailedEvent { key: (bucket, key), failure, .. } in
+        for FailedEvent { key: EventObjectKey { bucket, key }, failure, .. } in
             round.failed.iter().filter(|event| event.is_first_failure)
         {
             tracing::warn!(%group, target = target.name, bucket, key, error = %failure, "failed to deliver an event; it will be retried");
@@ -272,7 +272,7 @@ impl EventRoute {
             if self.target.should_skip(&event) {
                 finished.insert(event.id(), EventDisposition::Delivered);
             } else if !finished.contains_key(&event.id()) {
-                let key = (event.bucket.clone(), event.key.clone());
+                let key = EventObjectKey { bucket: event.bucket.clone(), key: event.key.clone() };
                 by_key.entry(key).or_insert((position, Vec::new())).1.push(event);
             }
         }

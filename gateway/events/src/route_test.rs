@@ -36,7 +36,8 @@ async fn an_event_that_gets_no_permit_within_the_lease_has_not_failed() {
     let outcome = timeout(2 * SEND_WINDOW, route.send_batch(vec![event.clone()])).await;
     assert!(matches!(outcome, Ok(PassOutcome::Waiting)), "{outcome:?}");
     assert!(route.progress.finished.is_empty());
-    assert_eq!(route.progress.failures.last_failed_round(&(event.bucket, event.key)), None);
+    let key = EventObjectKey { bucket: event.bucket, key: event.key };
+    assert_eq!(route.progress.failures.last_failed_round(&key), None);
 }
 
 #[tokio::test]
@@ -45,7 +46,7 @@ async fn after_a_run_of_failing_keys_the_newest_key_is_tried_first() {
     let mut route = unreachable_route(&cluster);
     let put = |ordinal: u32| BucketEvent { key: ordinal.to_string(), ..sample_event(EventKind::Put, 2, ordinal) };
     let batch: Vec<_> = (0..100).map(put).collect();
-    let first_key = |route: &mut EventRoute| route.due_keys(batch.clone(), Instant::now())[0].0.1.clone();
+    let first_key = |route: &mut EventRoute| route.due_keys(batch.clone(), Instant::now())[0].0.key.clone();
     assert_eq!(first_key(&mut route), "0");
     route.send_batch(batch.clone()).await;
     assert_eq!(first_key(&mut route), "99");

@@ -23,7 +23,7 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    /// See [`crate::Target::webhook`].
+    /// See [`crate::EventTarget::webhook`].
     pub(crate) fn new(url: &str, token: Option<&str>, trusted: Option<&[u8]>) -> io::Result<Self> {
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         if let Some(token) = token {

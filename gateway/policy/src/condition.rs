@@ -171,7 +171,9 @@ impl ConditionOperator {
             ),
             BaseOperator::Date(comparison) => ConditionTest::Date(
                 comparison,
-                parse_each(values, |text| date::parse_ms(&text).ok_or_else(|| invalid_value_message(&text, "date")))?,
+                parse_each(values, |text| {
+                    date::parse_date_ms(&text).ok_or_else(|| invalid_value_message(&text, "date"))
+                })?,
             ),
             BaseOperator::Bool => ConditionTest::Bool(parse_each(values, |text| {
                 parse_bool(&text).ok_or_else(|| invalid_value_message(&text, "boolean"))
@@ -315,7 +317,7 @@ fn as_date_ms(value: &ConditionValue) -> Option<i64> {
     match value {
         ConditionValue::Time(at_ms) => i64::try_from(*at_ms).ok(),
         ConditionValue::Number(seconds) => seconds.checked_mul(1_000),
-        ConditionValue::Text(text) => date::parse_ms(text),
+        ConditionValue::Text(text) => date::parse_date_ms(text),
         ConditionValue::Flag(_) | ConditionValue::Address(_) | ConditionValue::Hash(_) => None,
     }
 }

@@ -4,7 +4,7 @@ use time::{Date, Month};
 
 /// Parses a date into milliseconds since 1970. Accepts `2024`, `2024-05`, `2024-05-06`, `2024-05-06T07:08Z`,
 /// `2024-05-06T07:08:09.5+02:00`, or seconds since 1970. Four digits alone are a year.
-pub fn parse_ms(text: &str) -> Option<i64> {
+pub fn parse_date_ms(text: &str) -> Option<i64> {
     if text.len() > 4 && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse::<i64>().ok()?.checked_mul(1_000);
     }
@@ -88,7 +88,7 @@ mod tests {
             ("éééé", None),
         ];
         for (text, expected) in table {
-            assert_eq!(parse_ms(text), expected, "{text}");
+            assert_eq!(parse_date_ms(text), expected, "{text}");
         }
     }
 }

@@ -40,10 +40,10 @@ impl Policy {
         self.statements.iter().any(|statement| statement.effect == Effect::Deny && statement.covers_action(action))
     }
 
-    /// Returns the first statement that denies `request`, where `asked.action` is another API's name for `called_action`, the
-    /// action that the client called.
+    /// Returns the first statement that denies `request`, where `request.action` is another API's name for
+    /// `called_action`, the action that the client called.
     ///
-    /// A statement counts if it names the service of `asked.action`, or if it also covers `called_action`. So
+    /// A statement counts if it names the service of `request.action`, or if it also covers `called_action`. So
     /// `"NotAction": "admin:*"` exempts `admin:CreateUser` although it covers `iam:CreateUser`.
     pub fn find_equivalent_deny(
         &self,

@@ -285,8 +285,8 @@ fn check_deny_overrides_acl(policy: &Arc<Policy>, request: &PolicyRequest) {
     assert!(!(decision.allowed && denied && is_bound), "{request:?}: {}", decision.because);
 }
 
-/// Checks that the pattern matches like `glob`, both as a resource and as a condition value, and that it is a valid
-/// resource in the policy of a bucket that it matches.
+/// Checks that the pattern matches like `naive_glob_matches`, both as a resource and as a condition value, and that it
+/// is a valid resource in the policy of a bucket that it matches.
 #[allow(clippy::expect_used, reason = "this is a test")]
 fn check_pattern_matching(pattern: &str, text: &str) {
     if pattern.is_empty() {

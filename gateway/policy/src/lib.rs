@@ -1,9 +1,9 @@
 //! The IAM policy language: parsing, evaluation, and the combined decision of several policies. It uses no clock,
 //! network or lookups of its own.
 //!
-//! [`Policy::parse`] compiles a policy and locates any error. [`Policy::evaluate`] evaluates one policy, and [`decide`]
-//! combines all that apply, as described in `decide.rs`. A request is an [`PolicyRequest`]: a [`Principal`], an action, a
-//! resource, and a [`ConditionContext`] with the values of the condition keys.
+//! [`Policy::parse`] compiles a policy and locates any error. [`Policy::evaluate`] evaluates one policy, and
+//! [`decide_request`] combines all that apply, as described in `decide.rs`. A request is a [`PolicyRequest`]: a
+//! [`Principal`], an action, a resource, and a [`ConditionContext`] with the values of the condition keys.
 //!
 //! Sources: IAM User Guide, "IAM JSON policy elements reference", "Grammar of the IAM JSON policy language", "Policy
 //! evaluation logic"; S3 User Guide, "Policies and permissions in Amazon S3", "Blocking public access to your Amazon S3
@@ -46,7 +46,7 @@ mod value;
 pub use actions::is_s3_action;
 pub use condition_cache::ConditionCache;
 pub use context::{ConditionContext, ConditionLookup, PolicyRequest};
-pub use date::parse_ms as parse_date_ms;
+pub use date::parse_date_ms;
 pub use decide::{
     AccessDecision, DecisionReason, PolicySet, PolicySource, ResourceOwner, decide_request, decide_with_grants,
 };

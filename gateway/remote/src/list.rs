@@ -89,7 +89,7 @@ impl<'a> BucketLister<'a> {
     }
 
     /// Lists the keys below `prefix` that follow `key`, which may be empty. With `version`, starts within that key.
-    pub fn resume_after(self, prefix: String, (key, version): (String, Option<String>)) -> Self {
+    pub fn resume_after(self, prefix: String, key: String, version: Option<String>) -> Self {
         let mut query = vec![(if self.has_versions { "key-marker" } else { "start-after" }, key)];
         query.extend(version.map(|version| ("version-id-marker", version)));
         query.retain(|(_, value)| !value.is_empty());
@@ -111,13 +111,17 @@ impl<'a> BucketLister<'a> {
         self.buffered.is_empty() && self.next_page_query.is_none()
     }
 
-    /// Returns one page of a folder and whether more pages follow. The page starts after the object key and version ID
-    /// in `after`; either may be empty.
-    pub async fn fetch_folder_page(mut self, after: &(String, String)) -> Result<(Vec<RemoteFolderItem>, bool)> {
+    /// Returns one page of a folder and whether more pages follow. The page starts after `after_key` and
+    /// `after_version`; either may be empty.
+    pub async fn fetch_folder_page(
+        mut self,
+        after_key: &str,
+        after_version: &str,
+    ) -> Result<(Vec<RemoteFolderItem>, bool)> {
         let mut query = vec![
             ("delimiter", "/".to_owned()),
-            ("key-marker", after.0.clone()),
-            ("version-id-marker", after.1.clone()),
+            ("key-marker", after_key.to_owned()),
+            ("version-id-marker", after_version.to_owned()),
         ];
         query.retain(|(_, value)| !value.is_empty());
         self.next_page_query = Some(query);
@@ -125,7 +129,7 @@ impl<'a> BucketLister<'a> {
         let mut items: Vec<RemoteFolderItem> =
             self.buffered.into_iter().map(|(key, version)| (key, Some(version))).collect();
         items.extend(self.folders.into_iter().map(|folder| (folder, None)));
-        items.sort_by_cached_key(|item| item.0.clone());
+        items.sort_by_cached_key(|(key, _)| key.clone());
         Ok((items, self.next_page_query.is_some()))
     }
 
@@ -158,14 +162,15 @@ impl<'a> BucketLister<'a> {
     async fn load_next_page(&mut self) -> Result<()> {
         let Some(page_query) = self.next_page_query.take() else { return Ok(()) };
         if self.with_metadata {
-            let lengths = (self.buffered.len(), self.folders.len());
+            let buffered_len = self.buffered.len();
+            let folders_len = self.folders.len();
             match self.request_page(page_query.clone(), true).await {
                 Err(error) if !is_transient(&error) => {}
                 result => return result,
             }
             // MinIO uses metadata names as element names, even those that make the page invalid XML.
-            self.buffered.truncate(lengths.0);
-            self.folders.truncate(lengths.1);
+            self.buffered.truncate(buffered_len);
+            self.folders.truncate(folders_len);
         }
         self.request_page(page_query, false).await
     }

@@ -157,7 +157,9 @@ impl RemoteStore {
                 let hash = request.payload_hash();
                 let result = self
                     .sign_and_send(
-                        (&request.method, url.clone(), headers),
+                        &request.method,
+                        url.clone(),
+                        headers,
                         Some(timeout),
                         hash,
                         request.body.clone().into(),
@@ -341,12 +343,14 @@ impl RemoteStore {
         body: Body,
     ) -> Result<Response> {
         let (url, headers) = self.url_and_headers(request)?;
-        self.sign_and_send((&request.method, url, headers), timeout, hash, body).await
+        self.sign_and_send(&request.method, url, headers, timeout, hash, body).await
     }
 
     async fn sign_and_send(
         &self,
-        (method, url, mut headers): (&Method, Url, HeaderMap),
+        method: &Method,
+        url: Url,
+        mut headers: HeaderMap,
         timeout: Option<Duration>,
         hash: String,
         body: Body,

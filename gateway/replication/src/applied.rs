@@ -38,7 +38,8 @@ enum AttributeStatus {
 /// [`ReplicationFailure::Unsupported`] if the copy lacks its encryption or lock. It is then deleted.
 pub(crate) async fn verify_uploaded_copy(
     route: &ReplicationRoute,
-    (key, written): (&str, &WrittenCopy),
+    key: &str,
+    written: &WrittenCopy,
     object: &SourceObject,
     needs_encryption: bool,
 ) -> Result<Option<&'static str>, ReplicationFailure> {
@@ -48,7 +49,7 @@ pub(crate) async fn verify_uploaded_copy(
     }
     let copy_id = (key, written.version.as_deref());
     if needs_encryption && !written.is_encrypted {
-        match retry_transient(|| route.head_object(key, copy_id.1)).await {
+        match retry_transient(|| route.head_object(key, written.version.as_deref())).await {
             Ok(copy) if copy.as_ref().is_none_or(|copy| copy.contains_key(SSE_HEADER)) => {}
             Err(failure) if !failure.has_status(StatusCode::FORBIDDEN) => return Err(failure),
             Err(_) => return Ok(Some("cannot confirm the copy's encryption: allow s3:GetObjectVersion at the target")),

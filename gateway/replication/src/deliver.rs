@@ -73,7 +73,7 @@ pub(crate) async fn create_copy(
     let mut plan = UploadPlan::for_object(source, object, headers).await?;
     let written = upload_with_fallbacks(route, source, object, entry, &mut plan).await?;
     let lacking =
-        applied::verify_uploaded_copy(route, (source.key(), &written), object, plan.headers.contains_key(SSE_HEADER))
+        applied::verify_uploaded_copy(route, source.key(), &written, object, plan.headers.contains_key(SSE_HEADER))
             .await?;
     let lacks_tags = !object.tags.is_empty() && !plan.headers.contains_key(TAGGING_HEADER);
     Ok(WrittenCopy {

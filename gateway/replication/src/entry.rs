@@ -40,7 +40,7 @@ async fn read_and_send(
             }
             return Ok((SendOutcome::Done { remote_version: copy.version }, None));
         }
-        CopyLookup::Absent(site) if is_deleted_at_destination(route, &source, entry, (&summary, site)).await? => {
+        CopyLookup::Absent(site) if is_deleted_at_destination(route, &source, entry, &summary, site).await? => {
             if source.is_current().await? {
                 return Err(ReplicationFailure::unsupported(
                     "the version was written at the target, and permanently deleted there",
@@ -77,7 +77,8 @@ async fn is_deleted_at_destination(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     entry: &ReplicationEntry,
-    (summary, site): (&QueuedVersionSummary, SiteId),
+    summary: &QueuedVersionSummary,
+    site: SiteId,
 ) -> Result<bool, ReplicationFailure> {
     let is_from_destination = |lineage: &Lineage| lineage.site == Some(site);
     if summary.lineage.as_ref().is_some_and(is_from_destination) {

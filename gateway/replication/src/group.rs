@@ -148,7 +148,7 @@ impl GroupWatcher {
         self.lease_retry_at.retain(|_, retry_at| *retry_at > now);
         for (bucket, backlogs) in buckets.into_iter().filter(|(bucket, _)| !self.lease_retry_at.contains_key(bucket)) {
             let (channel, backlogs) = watch::channel(backlogs);
-            let task = self.tasks.spawn(session::run_session(self.context.clone(), (self.group, bucket), backlogs));
+            let task = self.tasks.spawn(session::run_session(self.context.clone(), self.group, bucket, backlogs));
             self.sessions.insert(bucket, (task.id(), channel));
         }
         has_work

@@ -21,7 +21,8 @@ pub struct TargetLink {
     pub(crate) store: RemoteStore,
     /// The protections that each destination bucket has been seen to apply.
     pub(crate) known_protections: ExpiringSet,
-    /// The optional properties of an upload that each destination bucket has rejected.
+    /// The optional properties of an upload that each destination bucket has rejected, and the queues
+    /// whose destination has been queried for its site id.
     pub(crate) known_quirks: ExpiringSet,
     /// The entries that failed permanently, but cannot leave their queue below cluster level 5.
     pub(crate) postponed: ExpiringSet,

@@ -26,7 +26,8 @@ pub(crate) enum SessionEnd {
 /// Leases `bucket` and sends its queues until they are empty. `backlogs` lists the destinations that it may use.
 pub(crate) async fn run_session(
     context: Arc<SenderContext>,
-    (group, bucket): (GroupId, BucketId),
+    group: GroupId,
+    bucket: BucketId,
     backlogs: watch::Receiver<Vec<ReplicationBacklog>>,
 ) -> SessionEnd {
     let Ok(Some((record, _))) = context.client.read(group, queries::Bucket { bucket }).await else {

@@ -51,6 +51,13 @@ pub(crate) struct SourceVersion<'a> {
     version: VersionId,
 }
 
+/// A range of an object's decrypted bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SourceRange {
+    pub(crate) offset: u64,
+    pub(crate) len: u64,
+}
+
 /// An object version with its metadata decrypted.
 pub(crate) struct SourceObject {
     pub(crate) record: VersionRecord,
@@ -191,10 +198,10 @@ impl<'a> SourceVersion<'a> {
         }
     }
 
-    /// Streams `len` decrypted bytes from `offset`. Each piece must be dropped before the next is requested.
+    /// Streams the decrypted bytes of a range. Each buffer must be dropped before the next is requested.
     pub(crate) async fn stream_range(
         &self,
-        (offset, len): (u64, u64),
+        SourceRange { offset, len }: SourceRange,
     ) -> Result<BoxStream<'static, Result<Bytes, S3Error>>, S3Error> {
         let Some(last_offset) = len.checked_sub(1) else { return Ok(Box::pin(futures::stream::empty())) };
         let (entry, opened) = metadata::load_and_unseal(
@@ -208,8 +215,8 @@ impl<'a> SourceVersion<'a> {
         Ok(body.into_stream(self.access.gateway().data_path(), entry.group))
     }
 
-    /// Reads a range, given as offset and length, and returns its MD5.
-    pub(crate) async fn compute_md5(&self, range: (u64, u64)) -> Result<[u8; 16], S3Error> {
+    /// Reads a range and returns its MD5.
+    pub(crate) async fn compute_md5(&self, range: SourceRange) -> Result<[u8; 16], S3Error> {
         let mut stream = self.stream_range(range).await?;
         let mut md5 = Md5::new();
         while let Some(bytes) = stream.try_next().await? {

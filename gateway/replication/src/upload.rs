@@ -19,7 +19,7 @@ use reqwest::{Body, Response};
 
 use crate::failure::{ReplicationFailure, retry_transient};
 use crate::route::{ReplicationRoute, header_text};
-use crate::source::{SourceObject, SourceVersion, base64_header_value};
+use crate::source::{SourceObject, SourceRange, SourceVersion, base64_header_value};
 
 /// S3's limits on a part other than the last, and on any single request, in bytes.
 const MIN_PART_LEN: u64 = 5 << 20;
@@ -76,8 +76,8 @@ pub(crate) struct UploadPlan {
     pub(crate) headers: HeaderMap,
     /// The checksum header, for an upload in one request.
     pub(crate) checksum: Option<(HeaderName, HeaderValue)>,
-    /// The offset and length of each part, for a multipart upload.
-    pub(crate) parts: Option<Vec<(u64, u64)>>,
+    /// The range of each part, for a multipart upload.
+    pub(crate) parts: Option<Vec<SourceRange>>,
 }
 
 impl UploadPlan {
@@ -103,8 +103,8 @@ impl UploadPlan {
 
     /// Whether the parts differ in length, other than by a shorter last one.
     pub(crate) fn has_uneven_parts(&self) -> bool {
-        let Some([(_, first), middle @ .., (_, last)]) = self.parts.as_deref() else { return false };
-        last > first || middle.iter().any(|(_, len)| len != first)
+        let Some([first, middle @ .., last]) = self.parts.as_deref() else { return false };
+        last.len > first.len || middle.iter().any(|part| part.len != first.len)
     }
 
     /// Splits the object, of `size` bytes, into parts of one length.
@@ -127,13 +127,15 @@ pub(crate) async fn upload_object(
     headers.extend(plan.checksum.clone());
     let request = RemoteRequest { headers, ..route.build_request(Method::PUT, source.key()) };
     Ok(WrittenCopy::from_headers(
-        put_range(route, source, request, (0, object.record.size), object.md5).await?.headers(),
+        put_range(route, source, request, SourceRange { offset: 0, len: object.record.size }, object.md5)
+            .await?
+            .headers(),
     ))
 }
 
 /// Returns the offset and length of each part to upload, or `None` to upload the object in one request. `source_parts` is
 /// empty for an object without parts. Appends create parts that are too small for an upload.
-fn part_ranges(size: u64, source_parts: &[u64]) -> Option<Vec<(u64, u64)>> {
+fn part_ranges(size: u64, source_parts: &[u64]) -> Option<Vec<SourceRange>> {
     let total = source_parts.iter().fold(0_u64, |sum, len| sum.saturating_add(*len));
     let are_valid = source_parts.split_last().is_some_and(|(last, others)| {
         total == size && *last <= MAX_PUT_LEN && others.iter().all(|len| (MIN_PART_LEN..=MAX_PUT_LEN).contains(len))
@@ -142,24 +144,29 @@ fn part_ranges(size: u64, source_parts: &[u64]) -> Option<Vec<(u64, u64)>> {
         let max_whole_len = if source_parts.is_empty() { MAX_PUT_LEN } else { DEFAULT_PART_LEN };
         return (size > max_whole_len).then(|| even_ranges(size));
     }
-    Some(source_parts.iter().scan(0, |offset, len| Some((std::mem::replace(offset, *offset + len), *len))).collect())
+    Some(
+        source_parts
+            .iter()
+            .scan(0, |offset, len| Some(SourceRange { offset: std::mem::replace(offset, *offset + len), len: *len }))
+            .collect(),
+    )
 }
 
-fn even_ranges(size: u64) -> Vec<(u64, u64)> {
+fn even_ranges(size: u64) -> Vec<SourceRange> {
     let len = DEFAULT_PART_LEN.max(size.div_ceil(MAX_PARTS as u64));
-    (0..size.div_ceil(len)).map(|index| (index * len, len.min(size - index * len))).collect()
+    (0..size.div_ceil(len)).map(|index| SourceRange { offset: index * len, len: len.min(size - index * len) }).collect()
 }
 
-/// Sends a range, given as offset and length, as the body of `request`. Unless `md5` is known, the range is read twice,
+/// Sends a range as the body of `request`. Unless `md5` is known, the range is read twice,
 /// because the target verifies the body against a header.
 async fn put_range(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     mut request: RemoteRequest<'_>,
-    range: (u64, u64),
+    range: SourceRange,
     md5: Option<[u8; 16]>,
 ) -> Result<Response, ReplicationFailure> {
-    let _permit = route.link.acquire_permit(range.1).await?;
+    let _permit = route.link.acquire_permit(range.len).await?;
     let md5 = match md5 {
         Some(md5) => md5,
         None => source.compute_md5(range).await?,
@@ -167,7 +174,7 @@ async fn put_range(
     request.headers.insert("content-md5", base64_header_value(&md5)?);
     let read_error = Arc::new(Mutex::new(None::<S3Error>));
     let error_slot = read_error.clone();
-    // The HTTP client holds a piece while it requests the next, so each is copied out of the reader's memory budget.
+    // The HTTP client holds a buffer while it requests the next, so each is copied out of the reader's memory budget.
     let stream =
         source.stream_range(range).await?.map_ok(|bytes| Bytes::copy_from_slice(&bytes)).map_err(move |error| {
             *error_slot.lock() = Some(error);
@@ -175,7 +182,7 @@ async fn put_range(
         });
     route.lease.ensure_held()?;
     let response =
-        route.link.store.send_streaming(route.with_expected_owner(request), range.1, Body::wrap_stream(stream)).await;
+        route.link.store.send_streaming(route.with_expected_owner(request), range.len, Body::wrap_stream(stream)).await;
     let response = response.map_err(|error| {
         read_error.lock().take().map_or(ReplicationFailure::Target(error), ReplicationFailure::Source)
     })?;
@@ -184,7 +191,7 @@ async fn put_range(
         return Err(anyhow!("the response to a PUT has no ETag; check that the target's URL is an S3 endpoint").into());
     }
     let target = route.destination.target.clone();
-    metrics::counter!("cairn_replication_sent_bytes_total", "target" => target).increment(range.1);
+    metrics::counter!("cairn_replication_sent_bytes_total", "target" => target).increment(range.len);
     Ok(response)
 }
 
@@ -224,7 +231,7 @@ async fn upload_in_parts(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     headers: HeaderMap,
-    ranges: Vec<(u64, u64)>,
+    ranges: Vec<SourceRange>,
 ) -> Result<WrittenCopy, ReplicationFailure> {
     let key = source.key();
     let upload_id = create_multipart_upload(route, key, headers).await?.id;
@@ -247,7 +254,7 @@ async fn upload_part(
     source: &SourceVersion<'_>,
     upload_id: &str,
     number: u64,
-    range: (u64, u64),
+    range: SourceRange,
 ) -> Result<String, ReplicationFailure> {
     let query = vec![("partNumber", number.to_string()), ("uploadId", upload_id.to_owned())];
     let request = RemoteRequest { query, ..route.build_request(Method::PUT, source.key()) };
@@ -306,8 +313,11 @@ mod tests {
     #[test]
     fn an_object_keeps_its_own_parts_if_s3_allows_them() {
         let ranges = part_ranges(MIN_PART_LEN + 1, &[MIN_PART_LEN, 1]);
-        assert_eq!(ranges, Some(vec![(0, MIN_PART_LEN), (MIN_PART_LEN, 1)]));
-        assert_eq!(part_ranges(0, &[0]), Some(vec![(0, 0)]));
+        assert_eq!(
+            ranges,
+            Some(vec![SourceRange { offset: 0, len: MIN_PART_LEN }, SourceRange { offset: MIN_PART_LEN, len: 1 }])
+        );
+        assert_eq!(part_ranges(0, &[0]), Some(vec![SourceRange { offset: 0, len: 0 }]));
         assert_eq!(part_ranges(MAX_PUT_LEN, &[]), None);
         assert_eq!(part_ranges(3, &[1, 2]), None);
     }
@@ -320,7 +330,7 @@ mod tests {
             let ranges = part_ranges(size, &source_parts).unwrap();
             assert!(ranges.len() <= MAX_PARTS);
             let mut end = 0;
-            for (offset, len) in ranges {
+            for SourceRange { offset, len } in ranges {
                 assert_eq!(offset, end);
                 end += len;
                 assert!(len <= MAX_PUT_LEN && (len >= MIN_PART_LEN || end == size));

@@ -5,7 +5,7 @@
 //! Source: API Reference, PutObjectAnnotation.
 
 use cairn_gateway_core::encryption::stored::{
-    SealingKey, SealingKeyKind, StoredEncryption, key_unavailable_error, log_internal_error,
+    ClientEncryptionChoice, SealingKey, SealingKeyKind, StoredEncryption, key_unavailable_error, log_internal_error,
 };
 use cairn_gateway_core::encryption::{SSE_HEADER, insert_encryption_headers};
 use cairn_gateway_core::gate::BucketAccess;
@@ -16,7 +16,7 @@ use cairn_storage_api::meta::record::VersionRecord;
 use cairn_storage_api::seal::Keyring;
 use http::{HeaderMap, HeaderValue};
 
-use super::{ClientEncryptionChoice, DecryptedObject, ObjectEncryption, data_key};
+use super::{DecryptedObject, ObjectEncryption, data_key};
 
 /// The data key, if any, of an object whose annotations are read or written.
 pub struct AnnotationEncryption(Option<DataKey>);

@@ -217,8 +217,9 @@ mod tests {
 
     #[test]
     fn master_keys_can_be_rotated_and_lost_ones_replaced() {
-        let (old, both, new) =
-            ("the old master key", ["the new master key", "the old master key"], "the new master key");
+        let old = "the old master key";
+        let new = "the new master key";
+        let both = [new, old];
         let first = encode_sealed_keys(&[seal_bucket_key(&test_keyring(&[old]), BUCKET, &generate_key()).unwrap()]);
         let ciphertext = unseal_setting(&test_keyring(&[old]), &first).unwrap().seal("", b"x").unwrap();
 

@@ -43,8 +43,8 @@ async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
             .unchecked
             .iter()
             .chain(progress.locked.keys())
-            .filter(|entry| entry.0 == group)
-            .map(|entry| entry.1)
+            .filter(|(bucket_group, _)| *bucket_group == group)
+            .map(|(_, bucket)| *bucket)
             .collect()
     };
     let master_key_ids = gateway.settings().keyring.key_ids();

@@ -33,7 +33,7 @@ pub mod offline;
 use bytes::Bytes;
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::encryption::stored::{
-    AWS_MANAGED_KEY_ALIAS, SealingKey, SealingKeyKind, StoredEncryption, log_internal_error,
+    AWS_MANAGED_KEY_ALIAS, ClientEncryptionChoice, SealingKey, SealingKeyKind, StoredEncryption, log_internal_error,
 };
 use cairn_gateway_core::encryption::{
     CustomerKey, DefaultEncryptionKind, KMS_CONTEXT_HEADER, KMS_KEY_ID_HEADER, RequestedEncryption,
@@ -41,7 +41,7 @@ use cairn_gateway_core::encryption::{
 };
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_data::{DataKey, NonceAndTag};
-use cairn_gateway_policy::kms_key_name as name_of;
+use cairn_gateway_policy::kms_key_name;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error, lost_race_error};
 use cairn_storage_api::meta::Command;
@@ -71,19 +71,10 @@ pub struct ObjectEncryption {
     bucket_default: Option<DefaultEncryptionKind>,
 }
 
-/// How much of an object's encryption the client chose. Policies can test both; see [`StoredEncryption::asked`].
-#[derive(Clone, Copy, Default)]
-struct ClientEncryptionChoice {
-    requests_encryption: bool,
-    names_kms_key: bool,
-}
-
-impl ClientEncryptionChoice {
-    fn from_headers(headers: &HeaderMap) -> Self {
-        Self {
-            requests_encryption: is_encryption_requested(headers),
-            names_kms_key: headers.contains_key(KMS_KEY_ID_HEADER),
-        }
+fn parse_client_choice(headers: &HeaderMap) -> ClientEncryptionChoice {
+    ClientEncryptionChoice {
+        requests_encryption: is_encryption_requested(headers),
+        names_kms_key: headers.contains_key(KMS_KEY_ID_HEADER),
     }
 }
 
@@ -126,14 +117,7 @@ impl ObjectEncryption {
             Some(customer_key) => customer_key.keyring()?.into(),
             None => data_key::load_sealing_key(&key_kind, access).await?,
         };
-        Self::with_new_data_key(
-            access,
-            key_kind,
-            sealing_key,
-            bucket_default,
-            ClientEncryptionChoice::from_headers(headers),
-        )
-        .map(Some)
+        Self::with_new_data_key(access, key_kind, sealing_key, bucket_default, parse_client_choice(headers)).map(Some)
     }
 
     /// Returns SSE-S3 encryption, for a copy of an encrypted object when no encryption is specified.
@@ -202,7 +186,7 @@ impl ObjectEncryption {
         let attributes = key.seal_metadata(metadata).ok_or(Code::InternalError)?.into();
         let stored = StoredEncryption {
             by: self.key_kind.clone(),
-            asked: (self.client_choice.requests_encryption, self.client_choice.names_kms_key),
+            client_choice: self.client_choice,
             tells_md5: key.reveals_md5(),
             data_key: sealed_data_key,
             seal: nonce_and_tag,
@@ -357,8 +341,8 @@ pub async fn decrypt_object(
     )
 }
 
-/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`open`], it checks no
-/// `kms:` action.
+/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`decrypt_object`], it
+/// checks no `kms:` action.
 pub async fn decrypt_metadata(
     access: &BucketAccess,
     object: LocatedObject,
@@ -429,7 +413,8 @@ pub async fn check_append_encryption(
         (_, None) => ObjectEncryption::for_request(access, headers).await?.is_none(),
         (RequestedEncryption::Nothing, _) | (RequestedEncryption::S3, Some(SealingKeyKind::Bucket)) => true,
         (RequestedEncryption::Kms { key, context, .. }, Some(SealingKeyKind::Named { id, context: existing, .. })) => {
-            key.as_ref().is_none_or(|key| name_of(key) == name_of(id)) && (context.is_none() || context == existing)
+            key.as_ref().is_none_or(|key| kms_key_name(key) == kms_key_name(id))
+                && (context.is_none() || context == existing)
         }
         _ => false,
     };
@@ -477,7 +462,7 @@ pub async fn reseal_with_kms_key(
 /// Returns the data key for writing a part of a multipart upload, or `None` if the upload is not encrypted.
 ///
 /// # Errors
-/// As [`open`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
+/// As [`decrypt_object`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
 pub async fn data_key_for_new_part(
     access: &BucketAccess,
     upload: &UploadRecord,
@@ -529,7 +514,7 @@ pub fn insert_new_object_headers(headers: &mut HeaderMap, attributes: &ObjectAtt
     }
 }
 
-/// Whether a request asks for any kind of server-side encryption.
+/// Whether a request specifies any kind of server-side encryption.
 pub fn is_encryption_requested(headers: &HeaderMap) -> bool {
     headers.contains_key(SSE_HEADER) || headers.contains_key(SSE_C_ALGORITHM_HEADER)
 }

@@ -46,7 +46,7 @@ pub struct OfflineObjectKeys {
 }
 
 impl OfflineObjectKeys {
-    /// `setting` is the bucket's `Setting::Keys`. Keys in it that `master` cannot decrypt are left out.
+    /// `setting` is the bucket's `BucketSetting::Keys`. Keys in it that `master` cannot decrypt are left out.
     pub fn new(master: &Keyring, bucket: BucketId, setting: Option<&Bytes>, kms_keys: KmsKeys) -> Self {
         let sealed = setting.map(bucket::decode_sealed_keys).unwrap_or_default();
         let keys: Vec<_> =

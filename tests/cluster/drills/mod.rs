@@ -4,7 +4,7 @@
 //!
 //! 1. The status claims no more tolerance than the weakest chunk or Raft group has.
 //! 2. No request fails, except for a moment after a fault, and no acknowledged object is lost. Faults stay within the
-//!    failures that the cluster promises to survive; commands are tried at any time.
+//!    failures that the cluster guarantees to survive; commands are tried at any time.
 //! 3. Following the status's [`advice`] leads back to `healthy`. After a fault of a [`host`], no node is restarted.
 //!
 //! One drill runs during an unfinished [`restore`].

@@ -30,7 +30,7 @@ impl TempAuditLog {
 }
 
 fn begin_trail(audit: &AuditLog, id: &str) -> AuditTrail {
-    audit.begin_trail(id, (None, &HeaderMap::new()), &[])
+    audit.begin_trail(id, None, &HeaderMap::new(), &[])
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn client_text_is_truncated_and_cannot_break_a_line() {
     let log = TempAuditLog::new();
     let mut headers = HeaderMap::new();
     headers.insert("user-agent", http::HeaderValue::from_bytes(&[0xe9; 5_000]).unwrap());
-    let trail = log.audit.begin_trail("1", (None, &headers), &[]);
+    let trail = log.audit.begin_trail("1", None, &headers, &[]);
     let key = "a\n\"}{\u{1}\u{2028}".repeat(500);
     trail.log_deleted_key(&key, None, Ok(()));
     drop(trail);

@@ -80,7 +80,7 @@ struct AuditLogState {
 
 impl std::fmt::Debug for AuditLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Audit").field(&self.0.is_some()).finish()
+        f.debug_tuple("AuditLog").field(&self.0.is_some()).finish()
     }
 }
 
@@ -132,7 +132,8 @@ impl AuditLog {
     /// A file cannot be read.
     pub(crate) async fn search(
         &self,
-        (before, limit): (Option<AuditCursor>, usize),
+        before: Option<AuditCursor>,
+        limit: usize,
         matches: impl Fn(&serde_json::Value) -> bool + Send + 'static,
     ) -> io::Result<AuditSearchPage> {
         static SEARCH_PERMIT: Semaphore = Semaphore::const_new(1);
@@ -150,11 +151,12 @@ impl AuditLog {
     pub fn begin_trail(
         &self,
         request_id: &str,
-        client: (Option<RemotePeer>, &HeaderMap),
+        peer: Option<RemotePeer>,
+        headers: &HeaderMap,
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
         if self.0.is_some() {
-            self.begin_traced_trail(request_id, client, trusted_proxies)
+            self.begin_traced_trail(request_id, peer, headers, trusted_proxies)
         } else {
             AuditTrail::default()
         }
@@ -164,10 +166,10 @@ impl AuditLog {
     pub fn begin_traced_trail(
         &self,
         request_id: &str,
-        client: (Option<RemotePeer>, &HeaderMap),
+        peer: Option<RemotePeer>,
+        headers: &HeaderMap,
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
-        let (peer, headers) = client;
         AuditTrail::new(
             self.0.clone(),
             request_id,

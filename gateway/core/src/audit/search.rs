@@ -18,8 +18,15 @@ const MAX_IN_MEMORY_LEN: usize = 4 << 20;
 pub(super) enum AuditSearchSource {
     /// The log files, newest first.
     Files(Vec<PathBuf>),
-    /// The end of the log, kept in memory: its most recent bytes, and the number of bytes discarded before them.
-    Memory(Mutex<(VecDeque<u8>, u64)>),
+    Memory(Mutex<AuditLogTail>),
+}
+
+/// The end of the log, kept in memory.
+#[derive(Clone, Default)]
+pub(super) struct AuditLogTail {
+    bytes: VecDeque<u8>,
+    /// The number of bytes discarded before `bytes`.
+    dropped_len: u64,
 }
 
 /// A position in the log: an inode number, which survives rotation, and a byte offset.
@@ -44,10 +51,10 @@ struct SearchWindow {
 impl AuditSearchSource {
     pub(super) fn remember_line(&self, line: &[u8]) {
         let Self::Memory(tail) = self else { return };
-        let (bytes, dropped) = &mut *tail.lock();
+        let AuditLogTail { bytes, dropped_len } = &mut *tail.lock();
         let excess = (bytes.len() + line.len()).saturating_sub(MAX_IN_MEMORY_LEN).min(bytes.len());
         bytes.drain(..excess);
-        *dropped += excess as u64;
+        *dropped_len += excess as u64;
         bytes.extend(line);
     }
 
@@ -59,20 +66,20 @@ impl AuditSearchSource {
         limit: usize,
         matches: impl Fn(&Value) -> bool,
     ) -> io::Result<AuditSearchPage> {
-        let SearchWindow { bytes, start, older } = match self {
+        let SearchWindow { bytes, start: (inode, start_offset), older } = match self {
             Self::Files(paths) => read_window(paths, before)?,
             Self::Memory(tail) => {
-                let (bytes, dropped) = tail.lock().clone();
+                let AuditLogTail { bytes, dropped_len } = tail.lock().clone();
                 let mut bytes = Vec::from(bytes);
-                bytes.truncate(before.map_or(usize::MAX, |(_, end)| end.saturating_sub(dropped) as usize));
-                SearchWindow { bytes, start: (0, dropped), older: None }
+                bytes.truncate(before.map_or(usize::MAX, |(_, end)| end.saturating_sub(dropped_len) as usize));
+                SearchWindow { bytes, start: (0, dropped_len), older: None }
             }
         };
         let mut page = AuditSearchPage { next: older, ..AuditSearchPage::default() };
-        let mut end = start.1 + bytes.len() as u64;
+        let mut end = start_offset + bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
             if page.lines.len() >= limit {
-                page.next = Some((start.0, end));
+                page.next = Some((inode, end));
                 break;
             }
             end -= line.len() as u64;

@@ -33,7 +33,10 @@ const MAX_TEXT_LEN: usize = 1_024;
 /// Handle for recording a request's facts for the audit log, access logs and traces. A no-op if all are off. Cheap to
 /// clone.
 #[derive(Clone, Default)]
-pub struct AuditTrail(Option<Arc<Mutex<TrailState>>>, Option<Arc<Mutex<AccessLogNotes>>>);
+pub struct AuditTrail {
+    state: Option<Arc<Mutex<TrailState>>>,
+    access_log_notes: Option<Arc<Mutex<AccessLogNotes>>>,
+}
 
 struct TrailState {
     /// `None` if the request is only traced.
@@ -42,8 +45,14 @@ struct TrailState {
     entry: AuditEntry,
     is_suppressed: bool,
     page_error: Option<Box<S3Error>>,
-    /// The first error and the number of errors among the keys of a request that names many.
-    failed_keys: Option<(Code, u64)>,
+    failed_keys: Option<FailedKeys>,
+}
+
+/// The failures among the keys of a request that names many.
+#[derive(Clone, Copy)]
+struct FailedKeys {
+    first_error: Code,
+    count: u64,
 }
 
 /// One line of the audit log. Unknown and empty fields are omitted.
@@ -152,21 +161,19 @@ impl AuditTrail {
             ),
             ..AuditEntry::default()
         };
-        Self(
-            Some(Arc::new(Mutex::new(TrailState {
-                log,
-                started: Instant::now(),
-                entry,
-                is_suppressed: false,
-                page_error: None,
-                failed_keys: None,
-            }))),
-            None,
-        )
+        let state = TrailState {
+            log,
+            started: Instant::now(),
+            entry,
+            is_suppressed: false,
+            page_error: None,
+            failed_keys: None,
+        };
+        Self { state: Some(Arc::new(Mutex::new(state))), access_log_notes: None }
     }
 
     fn update_entry(&self, update: impl FnOnce(&mut AuditEntry)) {
-        if let Some(state) = &self.0 {
+        if let Some(state) = &self.state {
             update(&mut state.lock().entry);
         }
     }
@@ -248,7 +255,7 @@ impl AuditTrail {
 
     /// Records the owner of credentials that no longer work, and the cause. The signature has not been verified.
     pub fn record_rejection(&self, caller: RejectedCaller, cause: String) {
-        if let Some(notes) = &self.1 {
+        if let Some(notes) = &self.access_log_notes {
             notes.lock().rejected_arn = Some(caller.arn.clone());
         }
         self.update_entry(|entry| {
@@ -259,31 +266,31 @@ impl AuditTrail {
 
     /// Returns the cause that [`Self::record_rejection`] recorded.
     pub fn rejection_cause(&self) -> Option<String> {
-        let entry = &self.0.as_ref()?.lock().entry;
+        let entry = &self.state.as_ref()?.lock().entry;
         entry.is_rejected.then(|| entry.because.clone())
     }
 
     /// Masks the request's names that may be secrets in `text`, as the audit line does in its own fields.
     pub fn mask_secrets(&self, text: &str) -> String {
-        mask_secrets(text, &self.0.as_ref().map(|state| state.lock().entry.suspected_secrets()).unwrap_or_default())
+        mask_secrets(text, &self.state.as_ref().map(|state| state.lock().entry.suspected_secrets()).unwrap_or_default())
     }
 
     /// Makes this trail, and later clones of it, collect the facts that access logs need. Returns the shared notes.
     #[inline]
     pub fn collect_access_log_notes(&mut self) -> Arc<Mutex<AccessLogNotes>> {
-        self.1.get_or_insert_default().clone()
+        self.access_log_notes.get_or_insert_default().clone()
     }
 
     /// Records that a copy's source exists, may be read, and has `len` bytes.
     pub fn record_copy_source_len(&self, len: u64) {
-        if let Some(notes) = &self.1 {
+        if let Some(notes) = &self.access_log_notes {
             notes.lock().source_len = Some(len);
         }
     }
 
     /// Records an authorization decision and its reason.
     pub(crate) fn record_authorization(&self, action: &str, decision: &AccessDecision<'_>) {
-        if let Some(notes) = self.1.as_ref().filter(|_| decision.allowed) {
+        if let Some(notes) = self.access_log_notes.as_ref().filter(|_| decision.allowed) {
             notes.lock().by_acl = decision.because == DecisionReason::Acl;
         }
         self.update_entry(|entry| {
@@ -320,7 +327,7 @@ impl AuditTrail {
 
     /// Writes a separate audit line for one object key of a request that names many, such as DeleteObjects.
     pub fn log_deleted_key(&self, key: &str, version: Option<&str>, outcome: Result<(), Code>) {
-        if let Some(notes) = &self.1 {
+        if let Some(notes) = &self.access_log_notes {
             let key = truncate_text(key).to_owned();
             let version = version.map(|version| truncate_text(version).to_owned());
             notes.lock().deleted.push(LoggedDeletion { key, version, error: outcome.err() });
@@ -334,10 +341,10 @@ impl AuditTrail {
     }
 
     fn log_key_line(&self, action: Option<&str>, key: &str, version: Option<&str>, outcome: Result<(), Code>) {
-        let Some(state) = &self.0 else { return };
+        let Some(state) = &self.state else { return };
         let mut state = state.lock();
         if let Err(code) = outcome {
-            state.failed_keys.get_or_insert((code, 0)).1 += 1;
+            state.failed_keys.get_or_insert(FailedKeys { first_error: code, count: 0 }).count += 1;
         }
         let Some(log) = &state.log else { return };
         let mut entry = state.entry.clone();
@@ -357,7 +364,7 @@ impl AuditTrail {
 
     /// Returns a trail, with its own audit line, for an additional operation performed by the same request.
     pub fn for_additional_operation(&self) -> Self {
-        let Some(state) = &self.0 else { return Self::default() };
+        let Some(state) = &self.state else { return Self::default() };
         let state = state.lock();
         let mut entry = AuditEntry { time: format_rfc_3339(now_ms()), error: "", allowed: None, ..state.entry.clone() };
         entry.subjects.clear();
@@ -371,33 +378,33 @@ impl AuditTrail {
             page_error: None,
             failed_keys: None,
         };
-        Self(Some(Arc::new(Mutex::new(new_state))), None)
+        Self { state: Some(Arc::new(Mutex::new(new_state))), access_log_notes: None }
     }
 
     /// Like [`Self::record_error`], for an error that is shown on a page instead of being rendered as an error response.
     pub fn record_page_error(&self, error: &S3Error) {
         self.record_error(error.code);
-        if let Some(state) = &self.0 {
+        if let Some(state) = &self.state {
             state.lock().page_error = Some(Box::new(error.clone()));
         }
     }
 
     pub fn page_error(&self) -> Option<Box<S3Error>> {
-        self.0.as_ref()?.lock().page_error.clone()
+        self.state.as_ref()?.lock().page_error.clone()
     }
 
     /// Returns the facts that a trace shows, or `None` if the request is not recorded. The reason is the decision that
     /// denied the request, or the failure of some of its keys.
     pub fn to_traced_request(&self) -> Option<TracedRequest> {
-        let state = self.0.as_ref()?.lock();
+        let state = self.state.as_ref()?.lock();
         let entry = &state.entry;
-        let non_empty = |non_empty: &str| (!non_empty.is_empty()).then(|| non_empty.to_owned());
+        let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let is_denied = entry.allowed == Some(false) && entry.error == Code::AccessDenied.as_str();
         let denial =
             non_empty(&entry.because).filter(|_| is_denied).map(|because| format!("{}: {because}", entry.action));
-        let failed_keys = state
-            .failed_keys
-            .map(|(code, count)| format!("{count} of its keys failed, the first with {}", code.as_str()));
+        let failed_keys = state.failed_keys.map(|FailedKeys { first_error, count }| {
+            format!("{count} of its keys failed, the first with {}", first_error.as_str())
+        });
         let secrets = entry.suspected_secrets();
         (!state.is_suppressed).then(|| TracedRequest {
             time: entry.time.clone(),
@@ -420,7 +427,7 @@ impl AuditTrail {
 
     /// Suppresses this request's audit line. Used for health checks, which arrive every second.
     pub fn suppress_line(&self) {
-        if let Some(state) = &self.0 {
+        if let Some(state) = &self.state {
             state.lock().is_suppressed = true;
         }
     }

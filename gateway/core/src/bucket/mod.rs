@@ -107,7 +107,8 @@ impl Bucket {
         entry: Arc<DirectoryEntry>,
         epoch: Option<u64>,
         values: &[(BucketSetting, Bytes)],
-        (confirmed_at, generation): (Instant, GenerationStamp),
+        confirmed_at: Instant,
+        generation: GenerationStamp,
     ) -> Self {
         let setting_value = |name| values.iter().find(|(setting, _)| *setting == name).map(|(_, value)| value);
         let policy = setting_value(BucketSetting::Policy).map(|text| {
@@ -238,11 +239,6 @@ impl Bucket {
         (owner, acl)
     }
 
-    #[deprecated(note = "renamed to `new_object_owner_and_acl`")]
-    pub fn take_in(&self, writer: UserId, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
-        self.new_object_owner_and_acl(writer, requested_acl)
-    }
-
     /// Returns the caller's identity for ACL evaluation.
     pub(super) fn acl_requester(&self, caller: &CallerIdentity) -> AclCaller {
         let ignore_public = self.block.is_some_and(|block| block.ignore_public_acls);
@@ -310,6 +306,6 @@ impl Bucket {
             created_ms: 0,
             state: DirectoryState::Active,
         };
-        Self::from_settings(Arc::new(entry), Some(1), values, (Instant::now(), GenerationStamp::default()))
+        Self::from_settings(Arc::new(entry), Some(1), values, Instant::now(), GenerationStamp::default())
     }
 }

@@ -31,15 +31,17 @@ pub fn insert_encryption_headers(headers: &mut HeaderMap, attributes: &ObjectAtt
 /// Reconstructs the encryption headers that a multipart upload was created with, for policy evaluation.
 pub fn original_request_headers(attributes: &ObjectAttributes) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    let Ok(Some(StoredEncryption { by, asked: (true, names_key), .. })) = StoredEncryption::from_attributes(attributes)
-    else {
+    let Ok(Some(StoredEncryption { by, client_choice, .. })) = StoredEncryption::from_attributes(attributes) else {
         return headers;
     };
+    if !client_choice.requests_encryption {
+        return headers;
+    }
     insert_encryption_headers(&mut headers, attributes, &HeaderMap::new());
     if by == SealingKeyKind::Customer {
         headers.insert(HeaderName::from_static(SSE_C_ALGORITHM_HEADER), HeaderValue::from_static("AES256"));
     }
-    if !names_key {
+    if !client_choice.names_kms_key {
         headers.remove(KMS_KEY_ID_HEADER);
     }
     headers

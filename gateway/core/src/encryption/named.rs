@@ -6,7 +6,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::{Keyring, MIN_MASTER_KEY_LEN, SealError};
 
 use super::service::KeyService;
-pub(super) use cairn_gateway_policy::kms_key_name as name_of;
+use cairn_gateway_policy::kms_key_name;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KmsKeyFileError {
@@ -69,7 +69,7 @@ impl KmsKeys {
 
     /// Returns the keys that the key file has for a KMS key id, if any.
     pub fn find_file_key(&self, id: &str) -> Option<&Keyring> {
-        self.file_keys.iter().find(|(name, _)| name == name_of(id)).map(|(_, key)| key)
+        self.file_keys.iter().find(|(name, _)| name == kms_key_name(id)).map(|(_, key)| key)
     }
 
     /// Returns the name of the default key, which is used when a request names none.
@@ -97,7 +97,7 @@ mod tests {
             ["alias/two", "arn:aws:kms:us-east-1:000000000000:key/two", "arn:aws:kms:::alias/two", "arn:aws:kms:two"]
         {
             assert_eq!(keys.find_file_key(id).unwrap().seal("", b"x").unwrap(), two, "{id}");
-            assert_eq!(name_of(id), "two");
+            assert_eq!(kms_key_name(id), "two");
         }
         for id in ["three", "", "arn:aws:kms:", "twoo", "key/key/two"] {
             assert!(keys.find_file_key(id).is_none(), "{id}");

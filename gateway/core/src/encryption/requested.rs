@@ -46,7 +46,7 @@ pub struct CustomerKey(Zeroizing<[u8; 32]>);
 
 impl std::fmt::Debug for CustomerKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Customer")
+        f.write_str("CustomerKey")
     }
 }
 
@@ -124,13 +124,14 @@ impl CustomerKey {
             return Ok(None);
         }
         let [algorithm, key, md5] = names.map(|name| headers.get(name).map(HeaderValue::as_bytes));
+        let [algorithm_name, key_name, md5_name] = names;
         let missing_error =
             |name, description| invalid_header_error(name, &format!("{MESSAGE_PREFIX} provide {description}."));
-        let algorithm = algorithm.ok_or_else(|| missing_error(names[0], "a valid encryption algorithm"))?;
-        let key = key.ok_or_else(|| missing_error(names[1], "an appropriate secret key"))?;
-        let md5 = md5.ok_or_else(|| missing_error(names[2], "the client calculated MD5 of the secret key"))?;
+        let algorithm = algorithm.ok_or_else(|| missing_error(algorithm_name, "a valid encryption algorithm"))?;
+        let key = key.ok_or_else(|| missing_error(key_name, "an appropriate secret key"))?;
+        let md5 = md5.ok_or_else(|| missing_error(md5_name, "the client calculated MD5 of the secret key"))?;
         if algorithm != b"AES256" {
-            return Err(S3Error::from(Code::InvalidEncryptionAlgorithmError).detail("ArgumentName", names[0]));
+            return Err(S3Error::from(Code::InvalidEncryptionAlgorithmError).detail("ArgumentName", algorithm_name));
         }
         if !is_confidential() {
             return Err(S3Error::with(
@@ -140,12 +141,12 @@ impl CustomerKey {
         }
         let key = BASE64.decode(key).map(Zeroizing::new).unwrap_or_default();
         let Ok(key) = <[u8; 32]>::try_from(&**key).map(Zeroizing::new) else {
-            return Err(invalid_header_error(names[1], "The secret key was invalid for the specified algorithm."));
+            return Err(invalid_header_error(key_name, "The secret key was invalid for the specified algorithm."));
         };
         let provided_md5 = BASE64.decode(md5).unwrap_or_default();
         if verify_slices_are_equal(&Md5::digest(*key), &provided_md5).is_err() {
             let message = "The calculated MD5 hash of the key did not match the hash that was provided.";
-            return Err(invalid_header_error(names[2], message));
+            return Err(invalid_header_error(md5_name, message));
         }
         Ok(Some(Self(key)))
     }
@@ -267,6 +268,9 @@ mod tests {
         let headers = HeaderMap::from_iter(pairs);
         let error_code = CustomerKey::from_headers(&headers, || false).err().map(|error| error.code);
         assert_eq!(error_code, Some(Code::InvalidRequest));
-        assert_eq!(format!("{:?}", RequestedEncryption::from_headers(&headers, true).unwrap()), "Customer(Customer)");
+        assert_eq!(
+            format!("{:?}", RequestedEncryption::from_headers(&headers, true).unwrap()),
+            "Customer(CustomerKey)"
+        );
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cairn_gateway_outbound::{CallFailureKind, HttpService, OutboundCertificates};
+use cairn_gateway_policy::kms_key_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::BucketId;
@@ -23,7 +24,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::named::{kms_key_not_found, name_of};
+use super::named::kms_key_not_found;
 use super::stored::SealingKey;
 use super::token::{VaultTokenCache, VaultTokenSource};
 use crate::cache::ExpiringCache;
@@ -120,7 +121,7 @@ impl KeyService {
     /// `KMS.NotFoundException` and the other KMS codes; `AccessDenied` if the service denies access;
     /// `ServiceUnavailable`.
     pub async fn generate_key(&self, key_id: &str, bucket: Option<BucketId>) -> Result<SealingKey, S3Error> {
-        let cache_key = bucket.map(|bucket| format!("{bucket} {}", name_of(key_id)));
+        let cache_key = bucket.map(|bucket| format!("{bucket} {}", kms_key_name(key_id)));
         if let Some(cached) = cache_key.as_ref().and_then(|cache_key| self.generated_keys.get(cache_key)) {
             return Ok(cached);
         }
@@ -136,7 +137,7 @@ impl KeyService {
 
     /// Unwraps a key returned by [`Self::generate_key`]. Fails with the same errors.
     pub async fn unwrap_key(&self, key_id: &str, wrapped: &str, is_bucket_key: bool) -> Result<Keyring, S3Error> {
-        let cache_key = format!("{} {wrapped}", name_of(key_id));
+        let cache_key = format!("{} {wrapped}", kms_key_name(key_id));
         if let Some(cached) = self.unwrapped_keys.get(&cache_key) {
             return Ok(cached);
         }
@@ -147,10 +148,11 @@ impl KeyService {
         Ok(keyring)
     }
 
-    /// Asks the service to unwrap `wrapped`, or to generate a key if it is `None`.
+    /// Has the service unwrap `wrapped`, or generate a key if it is `None`.
     async fn request_key(&self, key_id: &str, wrapped: Option<&str>) -> Result<SealingKey, S3Error> {
-        let name =
-            Some(name_of(key_id)).filter(|name| is_safe_path_segment(name)).ok_or_else(|| kms_key_not_found(key_id))?;
+        let name = Some(kms_key_name(key_id))
+            .filter(|name| is_safe_path_segment(name))
+            .ok_or_else(|| kms_key_not_found(key_id))?;
         let (action, body) = match (&self.api, wrapped) {
             (KeyServiceApi::Vault(_), None) => ("datakey/plaintext", json!({ "bits": 256 })),
             (KeyServiceApi::Vault(_), Some(_)) => ("decrypt", json!({ "ciphertext": wrapped })),

@@ -60,12 +60,18 @@ impl SealingKey {
     }
 }
 
+/// How much of an object's encryption the client chose. Policies can test both fields. Stored in this order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientEncryptionChoice {
+    pub requests_encryption: bool,
+    pub names_kms_key: bool,
+}
+
 /// The encryption metadata of an object or upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredEncryption {
     pub by: SealingKeyKind,
-    /// Whether the client requested encryption, and whether it named a KMS key. Policies can test both.
-    pub asked: (bool, bool),
+    pub client_choice: ClientEncryptionChoice,
     /// Whether the ETag is the MD5 of the object's content. This does not change when the data key is re-encrypted.
     pub tells_md5: bool,
     pub data_key: Bytes,

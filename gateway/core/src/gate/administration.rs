@@ -205,8 +205,8 @@ pub(super) fn is_allow_valid_for_minio(caller: &CallerIdentity, action: &str, co
         })
 }
 
-/// Returns a denial if a policy of the caller denies `asked.action`, which is another API's name for the action that
-/// the client called. The denial cites the first such statement.
+/// Returns a denial if a policy of the caller denies `policy_request.action`, which is another API's name for the
+/// action that the client called. The denial cites the first such statement.
 pub(super) fn find_equivalent_deny<'a>(
     caller: &'a CallerIdentity,
     policy_request: &PolicyRequest<'_>,

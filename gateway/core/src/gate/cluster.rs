@@ -1,4 +1,4 @@
-//! Access to the cluster's metadata and to the audit log, for holders of a [`AuthorizedPass`].
+//! Access to the cluster's metadata and to the audit log, for holders of an [`AuthorizedPass`].
 
 use std::io;
 
@@ -94,6 +94,6 @@ impl Gateway {
         limit: usize,
         filter: impl Fn(&serde_json::Value) -> bool + Send + 'static,
     ) -> io::Result<AuditSearchPage> {
-        self.settings().audit.search((before, limit), filter).await
+        self.settings().audit.search(before, limit, filter).await
     }
 }

@@ -60,7 +60,7 @@ impl Bucket {
                 _ => (epoch, values) = (None, Vec::new()),
             }
         }
-        let bucket = Arc::new(Self::from_settings(entry, epoch, &values, (requested_at, generation)));
+        let bucket = Arc::new(Self::from_settings(entry, epoch, &values, requested_at, generation));
         gateway.cache_bucket(bucket.clone());
         Ok(bucket)
     }
@@ -71,6 +71,6 @@ impl Bucket {
             access.query_bucket_group(|bucket| queries::BucketSettings { bucket }).await?;
         values.retain(|(setting, _)| *setting != BucketSetting::Policy);
         values.extend(policy.map(|policy| (BucketSetting::Policy, policy)));
-        Ok(Self::from_settings(entry, None, &values, (Instant::now(), access.loaded_bucket().generation)))
+        Ok(Self::from_settings(entry, None, &values, Instant::now(), access.loaded_bucket().generation))
     }
 }

@@ -1,8 +1,8 @@
 //! Authorization: the single step between authentication and dispatch that decides who may do what.
 //!
-//! It runs before any of the body is read, and returns an [`BucketAccess`] or a [`AuthorizedPass`]. These two types are the only way to
-//! reach the metadata groups, so an operation cannot skip it. An operation that needs further permissions (the source
-//! of a copy, each key of a DeleteObjects) requests them from this module.
+//! It runs before any of the body is read, and returns a [`BucketAccess`] or an [`AuthorizedPass`]. These two types
+//! are the only way to reach the metadata groups, so an operation cannot skip it. An operation that needs further
+//! permissions (the source of a copy, each key of a DeleteObjects) requests them from this module.
 //!
 //! Only forms are read earlier, because they contain the credentials or the signature covers them: a console login (4
 //! KiB), a POST upload's fields (20 KiB), a signed IAM or STS call whose access key exists (128 KiB), and an unsigned
@@ -271,8 +271,8 @@ pub async fn authorize_bucket_request(
     }
 }
 
-/// Authorizes a request on a multipart upload, as [`admit`] does, except that the upload's initiator needs no other
-/// permission to list its parts or abort it. An explicit Deny still applies.
+/// Authorizes a request on a multipart upload, as [`authorize_bucket_request`] does, except that the upload's initiator
+/// needs no other permission to list its parts or abort it. An explicit Deny still applies.
 async fn authorize_as_upload_initiator(
     gateway: &Gateway,
     spec: &OperationSpec,

@@ -24,6 +24,13 @@ pub struct BucketKeyCheck {
     pub locked: BTreeMap<(GroupId, BucketId), String>,
 }
 
+/// How many buckets and access keys need one missing master key.
+#[derive(Default)]
+struct LockedCounts {
+    buckets: usize,
+    access_keys: usize,
+}
+
 impl Gateway {
     pub fn bucket_key_check(&self) -> MutexGuard<'_, BucketKeyCheck> {
         self.0.bucket_key_check.lock()
@@ -47,10 +54,10 @@ impl Gateway {
         if self.lacks_master_key() {
             return Vec::new();
         }
-        let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-        self.bucket_key_check().locked.values().for_each(|id| counts.entry(id.clone()).or_default().0 += 1);
-        self.0.users.missing_master_keys().into_iter().for_each(|id| counts.entry(id).or_default().1 += 1);
-        let problems = counts.into_iter().map(|(id, (buckets, access_keys))| {
+        let mut counts: BTreeMap<String, LockedCounts> = BTreeMap::new();
+        self.bucket_key_check().locked.values().for_each(|id| counts.entry(id.clone()).or_default().buckets += 1);
+        self.0.users.missing_master_keys().into_iter().for_each(|id| counts.entry(id).or_default().access_keys += 1);
+        let problems = counts.into_iter().map(|(id, LockedCounts { buckets, access_keys })| {
             ClusterProblem::new(
                 "master-key-missing",
                 format!(

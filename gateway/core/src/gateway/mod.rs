@@ -326,11 +326,6 @@ impl Gateway {
         self.0.users.refresh().await;
     }
 
-    #[deprecated(note = "renamed to `refresh_users`")]
-    pub async fn forget_users(&self) {
-        self.refresh_users().await;
-    }
-
     /// Whether callers without an access key can get a session, through OIDC or LDAP.
     pub async fn has_identity_provider(&self) -> Result<bool, S3Error> {
         Ok(self.0.settings.oidc.is_some()

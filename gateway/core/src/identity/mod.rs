@@ -139,8 +139,8 @@ impl CallerIdentity {
         ANONYMOUS.clone()
     }
 
-    /// Builds a user from only an ARN, for simulating a policy with `gate::Rehearsal`. The user owns nothing and has no
-    /// policies.
+    /// Builds a user from only an ARN, for simulating a policy with `gate::PolicySimulation`. The user owns nothing and
+    /// has no policies.
     pub fn for_simulation(arn: &str) -> Self {
         let id = UserId(rand::random());
         let name = arn.rsplit('/').next().unwrap_or_default().to_owned();
@@ -160,7 +160,8 @@ impl CallerIdentity {
     pub fn new_guest(
         root: &Self,
         id: UserId,
-        (arn, user_id): (String, String),
+        arn: String,
+        user_id: String,
         rights: IdentityPolicies,
         session: CallerSession,
     ) -> Self {
@@ -181,7 +182,7 @@ impl CallerIdentity {
     }
 
     /// Returns a federated user with all of this user's permissions, which the session policies then narrow.
-    pub fn to_federated_user(&self, (arn, federated_id): (String, String), session: CallerSession) -> Self {
+    pub fn to_federated_user(&self, arn: String, federated_id: String, session: CallerSession) -> Self {
         let session = CallerSession { parent: self.arn.clone(), federated_id, ..session };
         let rights = if self.is_root() { self.rights.with_explicit_root_policy() } else { self.rights.clone() };
         Self { kind: CallerKind::Federated, arn, rights, ..self.with_session(session) }

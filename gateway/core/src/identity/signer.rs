@@ -16,7 +16,7 @@ pub struct SignerCredentials {
 impl std::fmt::Debug for SignerCredentials {
     /// Formats the credentials without the session token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Signer").field("access_key", &self.access_key).finish_non_exhaustive()
+        f.debug_struct("SignerCredentials").field("access_key", &self.access_key).finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,7 @@
-//! The extractors of the handlers in a [`ApiRouter`](super::ApiRouter).
+//! The extractors of the handlers in an [`ApiRouter`](super::ApiRouter).
 //!
-//! A [`AuthorizedPass`] and a [`AuthorizedClient`] can be extracted only if the caller of the router has supplied a pass, so a handler that
-//! is reached without authorization cannot get to metadata.
+//! An [`AuthorizedPass`] and an [`AuthorizedClient`] can be extracted only if the caller of the router has supplied a
+//! pass, so a handler that is reached without authorization cannot get to metadata.
 
 use std::sync::Arc;
 

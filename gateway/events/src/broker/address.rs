@@ -50,6 +50,12 @@ pub(super) struct BrokerUrl {
     parameters: Vec<(String, String)>,
 }
 
+/// The ports that a protocol uses if its URL names none.
+pub(super) struct DefaultPorts {
+    pub(super) plain: u16,
+    pub(super) tls: u16,
+}
+
 impl BrokerUrl {
     pub(super) fn parse(text: &str) -> Result<Self> {
         // An `@` after the host indicates a password that contains an unescaped `/` or `?`.
@@ -99,10 +105,10 @@ impl BrokerUrl {
         }
     }
 
-    /// Checks that the whole URL was consumed and returns the address. `default_ports` are the defaults without and with TLS.
+    /// Checks that the whole URL was consumed and returns the address.
     pub(super) fn into_address(
         self,
-        default_ports: (u16, u16),
+        default_ports: DefaultPorts,
         password: Option<&str>,
         tls: OutboundCertificates<'_>,
     ) -> Result<BrokerAddress> {
@@ -118,10 +124,10 @@ impl BrokerUrl {
             (Some(encoded), None) => Some(percent_decode(encoded)?),
             (None, configured) => configured.map(str::to_owned),
         };
-        let is_secure = self.protocol_and_tls().1;
+        let (_, is_secure) = self.protocol_and_tls();
         Ok(BrokerAddress {
             host: self.url.host_str().unwrap_or_default().to_owned(),
-            port: self.url.port().unwrap_or(if is_secure { default_ports.1 } else { default_ports.0 }),
+            port: self.url.port().unwrap_or(if is_secure { default_ports.tls } else { default_ports.plain }),
             user: percent_decode(self.url.username())?,
             password: password.filter(|password| !password.is_empty()),
             tls: is_secure.then(|| tls.tls_config()).transpose()?.map(Arc::new),

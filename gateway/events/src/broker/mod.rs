@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use self::address::{BrokerAddress, BrokerUrl};
+use self::address::{BrokerAddress, BrokerUrl, DefaultPorts};
 
 use crate::limits::RESPONSE_TIMEOUT;
 use crate::notification::EventNotification;
@@ -74,15 +74,28 @@ impl Broker {
         tls: OutboundCertificates<'_>,
     ) -> Result<(&'static str, Self)> {
         let mut options = BrokerUrl::parse(url)?;
-        let (kind, default_ports, protocol): (_, _, Box<dyn BrokerProtocol>) = match options.protocol_and_tls().0 {
-            "amqp" => ("amqp", (5672, 5671), Box::new(amqp::AmqpExchange::from_url(&mut options)?)),
-            "kafka" => ("kafka", (9092, 9093), Box::new(kafka::KafkaTopic::from_url(&mut options)?)),
-            "mqtt" => ("mqtt", (1883, 8883), Box::new(mqtt::MqttTopic::from_url(&mut options)?)),
-            "nats" => ("nats", (4222, 4222), Box::new(nats::NatsSubject::from_url(&mut options)?)),
-            "postgres" | "postgresql" => {
-                ("postgresql", (5432, 5432), Box::new(postgresql::PostgresTable::from_url(&mut options)?))
+        let (scheme, _) = options.protocol_and_tls();
+        let (kind, default_ports, protocol): (_, _, Box<dyn BrokerProtocol>) = match scheme {
+            "amqp" => {
+                ("amqp", DefaultPorts { plain: 5672, tls: 5671 }, Box::new(amqp::AmqpExchange::from_url(&mut options)?))
             }
-            "redis" => ("redis", (6379, 6379), Box::new(redis::RedisKey::from_url(&mut options)?)),
+            "kafka" => {
+                ("kafka", DefaultPorts { plain: 9092, tls: 9093 }, Box::new(kafka::KafkaTopic::from_url(&mut options)?))
+            }
+            "mqtt" => {
+                ("mqtt", DefaultPorts { plain: 1883, tls: 8883 }, Box::new(mqtt::MqttTopic::from_url(&mut options)?))
+            }
+            "nats" => {
+                ("nats", DefaultPorts { plain: 4222, tls: 4222 }, Box::new(nats::NatsSubject::from_url(&mut options)?))
+            }
+            "postgres" | "postgresql" => (
+                "postgresql",
+                DefaultPorts { plain: 5432, tls: 5432 },
+                Box::new(postgresql::PostgresTable::from_url(&mut options)?),
+            ),
+            "redis" => {
+                ("redis", DefaultPorts { plain: 6379, tls: 6379 }, Box::new(redis::RedisKey::from_url(&mut options)?))
+            }
             _ => return Err("the scheme must be one of amqp, kafka, mqtt, nats, postgresql and redis".into()),
         };
         let address = options.into_address(default_ports, password, tls)?;

@@ -48,7 +48,10 @@ pub struct LdapDirectory {
 impl std::fmt::Debug for LdapDirectory {
     /// Formats the settings without the password.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Directory").field("url", &self.url).field("user_base", &self.user_base).finish_non_exhaustive()
+        f.debug_struct("LdapDirectory")
+            .field("url", &self.url)
+            .field("user_base", &self.user_base)
+            .finish_non_exhaustive()
     }
 }
 

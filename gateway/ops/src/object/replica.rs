@@ -149,7 +149,7 @@ pub(crate) async fn authorize_replica(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use cairn_gateway_core::encryption::stored::{SealingKeyKind, StoredEncryption};
+    use cairn_gateway_core::encryption::stored::{ClientEncryptionChoice, SealingKeyKind, StoredEncryption};
     use cairn_storage_api::meta::record::{ObjectAttributes, VersionLabel};
     use cairn_storage_api::meta::replication::has_customer_key;
 
@@ -162,9 +162,10 @@ mod tests {
                 let data_key = Bytes::new();
                 let attributes = Bytes::new();
                 let by = by.clone();
-                let asked = (true, true);
+                let client_choice = ClientEncryptionChoice { requests_encryption: true, names_kms_key: true };
                 let tells_md5 = true;
-                let stored = StoredEncryption { by, asked, tells_md5, data_key, seal: None, attributes, wrapped };
+                let stored =
+                    StoredEncryption { by, client_choice, tells_md5, data_key, seal: None, attributes, wrapped };
                 let labels = vec![(VersionLabel::Encryption, stored.encode().unwrap())];
                 let is_customer_key = has_customer_key(&ObjectAttributes { labels, ..ObjectAttributes::default() });
                 assert_eq!(is_customer_key, stored.by == SealingKeyKind::Customer, "{:?}", stored.by);

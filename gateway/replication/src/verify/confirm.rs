@@ -14,6 +14,7 @@ use cairn_storage_api::meta::replication::has_customer_key;
 use cairn_storage_base::types::now_ms;
 use futures::future::try_join_all;
 
+use super::cursor::ListingPosition;
 use super::finding::{ReplicaFinding, ReplicaFix};
 use super::pair::{ComparisonPair, QueuedVersions};
 use super::rules::DestinationRules;
@@ -60,7 +61,7 @@ async fn recheck_finding(
         return Ok(true);
     }
     if finding.only_if_newest {
-        let first = pair.list_source_versions(key, &(String::new(), None), 1).await?.entries.pop();
+        let first = pair.list_source_versions(key, &ListingPosition::default(), 1).await?.entries.pop();
         if first.filter(|(first, _)| first == key).map(|(_, current)| Lineage::from_record(&current))
             != finding.original.map(Lineage::from_record)
         {

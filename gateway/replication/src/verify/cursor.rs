@@ -20,7 +20,7 @@ pub(super) type TargetEntry = (String, RemoteVersion);
 pub(super) struct ComparisonCursor {
     /// A digest of the two buckets' identities and of the rules.
     pub(super) subject: [u8; 16],
-    /// `Audit::skips`, and whether existing objects were being queued, before the first page.
+    /// `ReplicationAudit::skips`, and whether existing objects were being queued, before the first page.
     pub(super) skips: u64,
     pub(super) is_scanning: bool,
     pub(super) is_versioned: bool,
@@ -28,10 +28,22 @@ pub(super) struct ComparisonCursor {
     /// The last key that was compared, and whether some of its versions remain.
     pub(super) key: String,
     pub(super) is_partial: bool,
-    /// The key, and the version within a partly compared key, after which each side's listing continues. The target has
-    /// its own position so that it never learns of keys that are not replicated.
-    pub(super) source: (String, Option<VersionId>),
-    pub(super) target: (String, Option<String>),
+    pub(super) source: ListingPosition<VersionId>,
+    /// The target has its own position so that it never learns of keys that are not replicated.
+    pub(super) target: ListingPosition<String>,
+}
+
+/// The key, and the version within a partly compared key, after which one side's listing continues.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ListingPosition<V> {
+    pub(super) key: String,
+    pub(super) version: Option<V>,
+}
+
+impl<V> Default for ListingPosition<V> {
+    fn default() -> Self {
+        Self { key: String::new(), version: None }
+    }
 }
 
 impl ComparisonCursor {
@@ -53,11 +65,12 @@ impl ComparisonCursor {
     /// Moves past all versions of `key`.
     pub(super) fn advance_past(&mut self, key: &str, is_at_target: bool) {
         key.clone_into(&mut self.key);
-        key.clone_into(&mut self.source.0);
-        (self.is_partial, self.source.1) = (false, None);
+        key.clone_into(&mut self.source.key);
+        self.is_partial = false;
+        self.source.version = None;
         if is_at_target {
-            key.clone_into(&mut self.target.0);
-            self.target.1 = None;
+            key.clone_into(&mut self.target.key);
+            self.target.version = None;
         }
     }
 }

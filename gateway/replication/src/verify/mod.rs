@@ -102,7 +102,7 @@ impl ReplicaVerifier {
                 sides.compare_pages(&source, &target, &mut cursor, &mut page)?
             }
             None => {
-                Box::pin(unordered::compare_current_objects(&pair, (&source, &target), &mut cursor, &mut page)).await?
+                Box::pin(unordered::compare_current_objects(&pair, &source, &target, &mut cursor, &mut page)).await?
             }
         };
         let suspected_count = findings.len();

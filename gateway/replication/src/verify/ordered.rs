@@ -8,7 +8,7 @@ use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::replication::ReplicationChange;
 use cairn_storage_base::types::UnixMillis;
 
-use super::cursor::{ComparisonCursor, SourceEntry, TargetEntry, merge_pages_by_key, unfinished_key};
+use super::cursor::{ComparisonCursor, ListingPosition, SourceEntry, TargetEntry, merge_pages_by_key, unfinished_key};
 use super::finding::{ReplicaFinding, ReplicaFix};
 use super::rules::DestinationRules;
 
@@ -52,24 +52,26 @@ impl OrderedComparison<'_> {
                 source_summaries[source_len..].iter_mut().for_each(|later| later.is_covered = false);
                 (cursor.key, cursor.is_partial) = (key.to_owned(), true);
                 if let Some((_, last)) = originals[..source_len].last() {
-                    cursor.source = (key.to_owned(), Some(last.version));
+                    cursor.source = ListingPosition { key: key.to_owned(), version: Some(last.version) };
                 }
                 if let Some((_, last)) = replicas[..target_len].last() {
-                    cursor.target = (key.to_owned(), Some(last.id.clone()));
+                    cursor.target = ListingPosition { key: key.to_owned(), version: Some(last.id.clone()) };
                 }
             } else {
                 cursor.advance_past(key, !replicas.is_empty());
             }
             page.compared += source_summaries.iter().filter(|original| original.is_covered).count() as u64;
-            findings.extend(self.compare_key((key, originals), (source_summaries, target_summaries), is_continued));
+            findings.extend(self.compare_key(key, originals, source_summaries, target_summaries, is_continued));
         }
         Ok(findings)
     }
 
     fn compare_key<'a>(
         &self,
-        (key, originals): (&'a str, &'a [SourceEntry]),
-        (mut source_summaries, mut target_summaries): (Vec<LineageSummary>, Vec<LineageSummary>),
+        key: &'a str,
+        originals: &'a [SourceEntry],
+        mut source_summaries: Vec<LineageSummary>,
+        mut target_summaries: Vec<LineageSummary>,
         is_continued: bool,
     ) -> Vec<ReplicaFinding<'a>> {
         if is_continued {

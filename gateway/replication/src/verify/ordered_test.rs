@@ -51,11 +51,12 @@ fn rules() -> DestinationRules {
 
 fn list_page<T>(
     side: &VersionList,
-    after: (&String, Option<u64>),
+    after_key: &String,
+    after_time: Option<u64>,
     limit: usize,
     entry: fn(u64) -> T,
 ) -> ListingPage<(String, T)> {
-    let mut rest = side.iter().filter(|(key, time)| key > after.0 || key == after.0 && Some(*time) < after.1);
+    let mut rest = side.iter().filter(|(key, time)| key > after_key || key == after_key && Some(*time) < after_time);
     let entries = rest.by_ref().take(limit).map(|(key, time)| (key.clone(), entry(*time))).collect();
     ListingPage { entries, more: rest.next().is_some() }
 }
@@ -67,9 +68,10 @@ fn compare_in_pages(source: &VersionList, target: &VersionList, limit: usize) ->
     let mut page = ComparisonPage::default();
     let mut lines = Vec::new();
     for _ in 0..=source.len() + target.len() {
-        let at_source = list_page(source, (&cursor.source.0, cursor.source.1.map(|id| id.log_index)), limit, record);
-        let after = cursor.target.1.as_ref().map(|id| id.parse().unwrap());
-        let at_target = list_page(target, (&cursor.target.0, after), limit, replica);
+        let at_source =
+            list_page(source, &cursor.source.key, cursor.source.version.map(|id| id.log_index), limit, record);
+        let after = cursor.target.version.as_ref().map(|id| id.parse().unwrap());
+        let at_target = list_page(target, &cursor.target.key, after, limit, replica);
         let findings = comparison.compare_pages(&at_source, &at_target, &mut cursor, &mut page).unwrap();
         lines.extend(
             findings.iter().map(|it| format!("{} {} {:?}", it.kind, it.key, it.original.map(|own| own.modified_ms))),

@@ -22,7 +22,7 @@ use cairn_storage_base::types::{GroupId, VersionId};
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 
-use super::cursor::{ComparisonCursor, SourceEntry, TargetEntry};
+use super::cursor::{ComparisonCursor, ListingPosition, SourceEntry, TargetEntry};
 use super::rules::DestinationRules;
 use crate::approval::{is_destination_approved, is_destination_owned_by};
 use crate::route::SenderContext;
@@ -104,7 +104,7 @@ impl<'a> ComparisonPair<'a> {
     pub(super) async fn list_source_versions(
         &self,
         prefix: &str,
-        (key, version): &(String, Option<VersionId>),
+        ListingPosition { key, version }: &ListingPosition<VersionId>,
         limit: usize,
     ) -> Result<ListingPage<SourceEntry>, S3Error> {
         let query = |bucket| queries::LabeledVersions {
@@ -136,7 +136,7 @@ impl<'a> ComparisonPair<'a> {
         loop {
             let page = self.list_source_versions(&self.rules.common_prefix(), &after, limit).await?;
             match page.entries.iter().rfind(|(key, _)| cursor.has_passed(key)) {
-                Some((key, _)) => after = (key.clone(), None),
+                Some((key, _)) => after = ListingPosition { key: key.clone(), version: None },
                 None => return Ok(page),
             }
         }
@@ -153,17 +153,18 @@ impl<'a> ComparisonPair<'a> {
             Some(_) => (BucketLister::new(self.store, &destination.bucket), "s3:ListBucketVersions"),
             None => (BucketLister::for_current_objects(self.store, &destination.bucket), "s3:ListBucket"),
         };
-        let mut lister = lister.resume_after(self.rules.common_prefix(), cursor.target.clone());
+        let ListingPosition { key: after_key, version: after_version } = cursor.target.clone();
+        let mut lister = lister.resume_after(self.rules.common_prefix(), after_key, after_version);
         let mut entries: Vec<TargetEntry> = Vec::new();
         while entries.len() < limit
             && let Some((key, version)) =
                 lister.next_version(None).await.map_err(|error| target_error(destination, action, &error))?
         {
-            if key < *entries.last().map_or(&cursor.target.0, |(last, _)| last) {
+            if key < *entries.last().map_or(&cursor.target.key, |(last, _)| last) {
                 return Err(target_error(destination, action, &anyhow!("it does not list keys in byte order")));
             }
             match cursor.has_passed(&key) {
-                true => cursor.target = (key, None),
+                true => cursor.target = ListingPosition { key, version: None },
                 false => entries.push((key, version)),
             }
         }

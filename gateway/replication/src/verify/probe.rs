@@ -40,7 +40,7 @@ const CONCURRENT_PROBES: usize = 8;
 /// How many of the source's versions are searched for a replicated object.
 const SAMPLE_LEN: u32 = 1_000;
 
-/// The question that a set of probes answers.
+/// What a set of probes checks.
 #[derive(Clone, Copy)]
 pub(super) enum ProbeKind {
     /// Whether the destination still has its objects.
@@ -121,13 +121,17 @@ impl TargetProbes {
         let was_emptied = previous == DestinationState::Emptied;
         tokio::spawn(async move {
             let store = &link.store;
-            let queue = (group, &audit);
             let outcome = match kind {
                 ProbeKind::Contents => {
-                    run_with_permit(&permits, Box::pin(probe_destination_contents(&context, store, queue, was_emptied)))
-                        .await
+                    run_with_permit(
+                        &permits,
+                        Box::pin(probe_destination_contents(&context, store, group, &audit, was_emptied)),
+                    )
+                    .await
                 }
-                ProbeKind::Approval => Box::pin(probe_destination_approval(&context, store, queue, &permits)).await,
+                ProbeKind::Approval => {
+                    Box::pin(probe_destination_approval(&context, store, group, &audit, &permits)).await
+                }
             };
             state_sender.send_replace(match outcome {
                 Ok(state) => state,
@@ -148,7 +152,8 @@ async fn run_with_permit<T>(permits: &Semaphore, requests: impl Future<Output = 
 async fn probe_destination_approval(
     context: &SenderContext,
     store: &RemoteStore,
-    (group, audit): (GroupId, &ReplicationAudit),
+    group: GroupId,
+    audit: &ReplicationAudit,
     permits: &Semaphore,
 ) -> Result<DestinationState> {
     let stored_bucket = context.client.read(group, queries::Bucket { bucket: audit.bucket }).await?;
@@ -161,7 +166,8 @@ async fn probe_destination_approval(
 async fn probe_destination_contents(
     context: &SenderContext,
     store: &RemoteStore,
-    (group, audit): (GroupId, &ReplicationAudit),
+    group: GroupId,
+    audit: &ReplicationAudit,
     was_emptied: bool,
 ) -> Result<DestinationState> {
     let client = &context.client;
@@ -190,7 +196,7 @@ async fn probe_destination_contents(
     // Without a site id, only the lack of an old object reveals a bucket that was re-created and then written to.
     let should_have_all = audit.verified.is_some() || rules.all.iter().all(|rule| rule.existing_objects);
     if (is_empty || was_emptied || site.is_none() && should_have_all)
-        && let Some(key) = find_replicated_key(context, (group, audit), &rules).await?
+        && let Some(key) = find_replicated_key(context, group, audit, &rules).await?
     {
         let request = RemoteRequest {
             method: Method::HEAD,
@@ -203,7 +209,7 @@ async fn probe_destination_contents(
             response => response?.is_none() && is_empty,
         };
         // The object may have been deleted on both sides meanwhile.
-        if is_lost && find_replicated_key(context, (group, audit), &rules).await?.as_ref() == Some(&key) {
+        if is_lost && find_replicated_key(context, group, audit, &rules).await?.as_ref() == Some(&key) {
             return Ok(DestinationState::Emptied);
         }
     }
@@ -212,21 +218,22 @@ async fn probe_destination_contents(
 
 /// Sends a request without retries. Returns `None` if the target does not allow it, as with keys that may only write.
 async fn send_if_allowed(store: &RemoteStore, request: &RemoteRequest<'_>) -> Result<Option<Response>> {
-    let mut state_sender = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
-    if state_sender.as_ref().err().and_then(s3_error_code) == Some("AuthorizationHeaderMalformed") {
-        state_sender = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
+    let mut response = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
+    if response.as_ref().err().and_then(s3_error_code) == Some("AuthorizationHeaderMalformed") {
+        response = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
     }
     let is_denied = |error: &anyhow::Error| match error_status(error) {
         Some(StatusCode::FORBIDDEN) => request.method == Method::HEAD || s3_error_code(error) == Some("AccessDenied"),
         status => status == Some(StatusCode::NOT_IMPLEMENTED),
     };
-    if state_sender.as_ref().is_err_and(is_denied) { Ok(None) } else { state_sender.map(Some) }
+    if response.as_ref().is_err_and(is_denied) { Ok(None) } else { response.map(Some) }
 }
 
 /// Returns the oldest of the source's first objects that the destination is known to have had.
 async fn find_replicated_key(
     context: &SenderContext,
-    (group, audit): (GroupId, &ReplicationAudit),
+    group: GroupId,
+    audit: &ReplicationAudit,
     rules: &DestinationRules,
 ) -> Result<Option<String>> {
     let bucket = audit.bucket;

@@ -36,7 +36,8 @@ const NO_HEADERS_NOTE: &str =
 /// Compares the keys that both pages have reached, and moves `cursor` past them.
 pub(super) async fn compare_current_objects<'a>(
     pair: &ComparisonPair<'_>,
-    (source, target): (&'a ListingPage<SourceEntry>, &'a ListingPage<TargetEntry>),
+    source: &'a ListingPage<SourceEntry>,
+    target: &'a ListingPage<TargetEntry>,
     cursor: &mut ComparisonCursor,
     page: &mut ComparisonPage,
 ) -> Result<Vec<ReplicaFinding<'a>>, S3Error> {
@@ -60,7 +61,7 @@ pub(super) async fn compare_current_objects<'a>(
         }
         page.compared += 1;
         match replicas.first() {
-            Some((_, copy)) => checks.push(comparer.compare_object(key, (original, older), copy).boxed()),
+            Some((_, copy)) => checks.push(comparer.compare_object(key, original, older, copy).boxed()),
             None => findings
                 .extend((!original.is_delete_marker()).then(|| ReplicaFinding::missing_at_target(key, original))),
         }
@@ -91,7 +92,8 @@ impl ObjectComparer<'_> {
     async fn compare_object<'a>(
         &self,
         key: &'a str,
-        (original, older): (&'a VersionRecord, &[SourceEntry]),
+        original: &'a VersionRecord,
+        older: &[SourceEntry],
         copy: &RemoteVersion,
     ) -> Result<Option<ReplicaFinding<'a>>, S3Error> {
         let is_equal = |original: &VersionRecord| original.size == copy.size && original.etag.to_string() == copy.etag;

@@ -145,7 +145,7 @@ async fn run_client<F: Future<Output = ()>>(think_time: Duration, operation: imp
     }
 }
 
-/// Gives as many nodes a lasting fault as the cluster promises to survive.
+/// Gives as many nodes a lasting fault as the cluster guarantees to survive.
 async fn inject_tolerated_faults(cluster: &'static SimCluster, kinds: &[SimFault]) {
     note!("== faults within the cluster's tolerance");
     let mut nodes = cluster.nodes();

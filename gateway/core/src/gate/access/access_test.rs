@@ -246,7 +246,8 @@ async fn anonymous_callers_get_public_access_and_rate_limited_lookups() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
     let anna = fake.add_user("anna", false);
-    let (id, _) = (fake.add_bucket("b", anna.id), fake.add_bucket("private", anna.id));
+    let id = fake.add_bucket("b", anna.id);
+    fake.add_bucket("private", anna.id);
     fake.0.lock().set_bucket_setting(
         id,
         BucketSetting::Policy,
@@ -385,7 +386,8 @@ async fn a_copy_source_is_authorized_at_commit() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
     let anna = fake.add_user("anna", false);
-    let (from, _) = (fake.add_bucket("from", anna.id), fake.add_bucket("to", anna.id));
+    let from = fake.add_bucket("from", anna.id);
+    fake.add_bucket("to", anna.id);
     let source = authorize_user(&gateway, &anna, "from").await.unwrap();
     let target = authorize_user(&gateway, &anna, "to").await.unwrap();
     let begin_deletion = |bucket| Command::SealBucket { bucket };

@@ -1,6 +1,6 @@
-//! Authorizes a request again when the values of its deferred condition keys (`OperationSpec::deferred`) become known.
-//! The values come from the request's body, from the source of a copy or a rename, or from the multipart upload that
-//! the request adds to.
+//! Authorizes a request again when the values of its deferred condition keys (`OperationSpec::deferred_keys`) become
+//! known. The values come from the request's body, from the source of a copy or a rename, or from the multipart upload
+//! that the request adds to.
 
 use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::error::S3Error;

@@ -104,7 +104,7 @@ impl BucketAccess {
         let [action] = *get_object_actions(version);
         self.add_action_or_refresh(self.build_extra_action(action, key, version)).await?;
         if evaluation::depends_on_object(&self.caller, &self.loaded_bucket(), action, key) {
-            // The decision depends on the object, and `read` evaluates it.
+            // The decision depends on the object, and `query_bucket_group` evaluates it.
             let selector = version.to_selector()?;
             let wanted = ByteSelection::Nothing;
             self.query_bucket_group(|bucket| queries::Object {

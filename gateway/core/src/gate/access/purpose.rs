@@ -1,4 +1,4 @@
-//! The rules that depend on what an [`BucketAccess`] is for: reading a view of the past, filling a fork, or replicating.
+//! The rules that depend on what a [`BucketAccess`] is for: reading a view of the past, filling a fork, or replicating.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +20,7 @@ use crate::gate::history::{self, READ_SNAPSHOT};
 const REPLICATION_READ_ACTIONS: [&str; 3] =
     ["s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectVersionForReplication"];
 
-/// What an [`BucketAccess`] is for.
+/// What a [`BucketAccess`] is for.
 #[derive(Clone)]
 pub(in crate::gate) enum AccessPurpose {
     /// An ordinary request.

@@ -1,4 +1,4 @@
-//! The part of an [`Access`](super::Access) that is fixed when it is created.
+//! The part of a [`BucketAccess`](super::BucketAccess) that is fixed when it is created.
 
 use http::HeaderValue;
 

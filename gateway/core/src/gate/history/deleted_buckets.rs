@@ -175,5 +175,5 @@ fn to_evaluable_bucket(
     let BucketRecord { id, name, owner, region, created_ms, .. } = bucket.record.clone();
     let entry = DirectoryEntry { name, id, group, owner, region, created_ms, state: DirectoryState::Active };
     let generation = gateway.client(AuthorizedPass(())).map().generation.stamp();
-    Bucket::from_settings(Arc::new(entry), None, settings, (Instant::now(), generation))
+    Bucket::from_settings(Arc::new(entry), None, settings, Instant::now(), generation)
 }

@@ -32,7 +32,7 @@ use crate::request::GatewayRequest;
 pub(super) const READ_SNAPSHOT: &str = "s3:ReadSnapshot";
 const LIST_BUCKET: &str = "s3:ListBucket";
 
-/// The first byte of `Setting::Fork` in a bucket that is being restored from a backup.
+/// The first byte of `BucketSetting::Fork` in a bucket that is being restored from a backup.
 pub const RESTORING_FROM_BACKUP: u8 = b'R';
 
 /// What a request does with a bucket's history.
@@ -224,7 +224,7 @@ pub fn to_s3_error(error: HistoryError) -> S3Error {
     }
 }
 
-/// Returns the error for a request on a bucket that is still being filled. `fork` is its `Setting::Fork`.
+/// Returns the error for a request on a bucket that is still being filled. `fork` is its `BucketSetting::Fork`.
 pub fn unfinished_fork_error(bucket: &str, fork: &[u8]) -> S3Error {
     let problem = match fork.first() {
         Some(&RESTORING_FROM_BACKUP) => "The bucket is still being restored from a backup. Repeat `cairn restore \

@@ -138,8 +138,8 @@ pub fn is_known_condition_key(key: &str) -> bool {
 /// Additional condition keys for role trust policies.
 const TRUST_POLICY_KEYS: &[&str] = &["sts:externalid", "sts:rolesessionname"];
 
-/// Whether a condition key is known in a role's trust policy. Besides the keys of [`is_key`], these include claims
-/// prefixed with the provider's name (`id.example.com/realms/main:sub`).
+/// Whether a condition key is known in a role's trust policy. Besides the keys of [`is_known_condition_key`], these
+/// include claims prefixed with the provider's name (`id.example.com/realms/main:sub`).
 pub fn is_known_trust_policy_key(key: &str) -> bool {
     let is_provider_claim = |(_, claim): (&str, &str)| ["aud", "azp", "oaud", "sub"].contains(&claim);
     TRUST_POLICY_KEYS.contains(&key)

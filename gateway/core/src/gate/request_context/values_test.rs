@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use cairn_gateway_policy::{Policy, PolicyKind, PolicyRequest, PolicyVerdict, Principal};
-use cairn_gateway_protocol::acl::RequestedAcl as AskedAcl;
+use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::operation::{Operation, RequestedVersion, parse_query};
 use cairn_gateway_protocol::table::{OPERATION_TABLE, OperationSpec};
 use cairn_gateway_protocol::tags::TaggedResource;
@@ -224,7 +224,7 @@ fn no_key_stays_deferred_once_the_body_or_stored_attributes_are_known() {
     for spec in OPERATION_TABLE.iter().filter(|spec| spec.deferred != ConditionKeySet::NONE) {
         let unresolved = RequestContext::for_operation(spec, &empty, RequestedVersion::Current);
         let resolved = match spec.deferred {
-            ConditionKeySet::ACL => unresolved.with_acl(&AskedAcl::Nothing),
+            ConditionKeySet::ACL => unresolved.with_acl(&RequestedAcl::Nothing),
             ConditionKeySet::RETENTION | ConditionKeySet::LEGAL_HOLD => {
                 unresolved.with_lock(lock::RequestedLock::default())
             }

@@ -46,9 +46,13 @@ pub struct AccessLogBuffer {
     next_batch_id: AtomicU64,
 }
 
-/// Identifies a batch of log lines: the source bucket and, if the log object's key includes the event date, the day
-/// since the Unix epoch.
-type AccessLogBatchKey = (String, Option<u64>);
+/// Identifies a batch of log lines.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct AccessLogBatchKey {
+    source_bucket: String,
+    /// The day since the Unix epoch, if the log object's key includes the event date.
+    day: Option<u64>,
+}
 
 /// Writes a log object as a bucket's owner. Its arguments are the owner, the target bucket and key, the headers and the
 /// body. The caller supplies it, because the operations are in a higher layer.
@@ -92,7 +96,8 @@ impl AccessLogBuffer {
             metrics::counter!("cairn_access_log_lines_lost_total").increment(1);
             return;
         };
-        let batch_key = (bucket.entry.name.clone(), logging.partition_day(at_ms));
+        let batch_key =
+            AccessLogBatchKey { source_bucket: bucket.entry.name.clone(), day: logging.partition_day(at_ms) };
         let mut batches = self.batches.lock();
         let outdated_batch = match batches.get(&batch_key) {
             Some(batch) if batch.logging != *logging || batch.bucket.entry.id != bucket.entry.id => {
@@ -110,7 +115,7 @@ impl AccessLogBuffer {
         let full_batch = if batch.lines.len() >= flush_len { batches.remove(&batch_key) } else { None };
         drop(batches);
         for batch in outdated_batch.into_iter().chain(full_batch) {
-            Self::spawn_unless_exiting(deliver_batch(gateway.clone(), batch_key.1, batch));
+            Self::spawn_unless_exiting(deliver_batch(gateway.clone(), batch_key.day, batch));
         }
     }
 
@@ -124,7 +129,7 @@ impl AccessLogBuffer {
     /// Delivers all buffered lines, waiting at most `flush_timeout`.
     pub async fn flush(&self, gateway: &Gateway, flush_timeout: Duration) {
         let batches: Vec<_> = self.batches.lock().drain().collect();
-        let deliveries = batches.into_iter().map(|((_, day), batch)| deliver_batch(gateway.clone(), day, batch));
+        let deliveries = batches.into_iter().map(|(key, batch)| deliver_batch(gateway.clone(), key.day, batch));
         let flush = timeout(flush_timeout, async {
             futures::future::join_all(deliveries).await;
             while !self.budget.lock().is_empty() {
@@ -145,7 +150,7 @@ async fn deliver_after_interval(gateway: Gateway, batch_key: AccessLogBatchKey, 
         if batches.get(&batch_key).is_some_and(|batch| batch.id == id) { batches.remove(&batch_key) } else { None }
     };
     if let Some(batch) = batch {
-        deliver_batch(gateway, batch_key.1, batch).await;
+        deliver_batch(gateway, batch_key.day, batch).await;
     }
 }
 
