@@ -25,7 +25,7 @@ use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
 use super::call::{ConsoleRequest, DetachedCaller, S3Call};
-use super::listing::{ListedObject, list_objects};
+use super::listing::{ListedObject, ListingDepth, list_objects};
 
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_OVERHEAD_LEN`] plus five copies of its object key.
@@ -82,7 +82,8 @@ async fn zip_response_unboxed(
     while let Some(name) = prefixes.iter().chain(keys).nth(position) {
         // A key sorts before all others that start with it, so a listing of one entry finds it.
         let is_key = position >= prefixes.len();
-        let page = list_objects(request, bucket, name, (&token, if is_key { 1 } else { 1_000 }, true)).await?;
+        let page = list_objects(request, bucket, name, &token, if is_key { 1 } else { 1_000 }, ListingDepth::Recursive)
+            .await?;
         if is_key && page.objects.first().is_none_or(|entry| entry.key != *name) {
             return Err(S3Error::new(Code::NoSuchKey).detail("Key", name.as_str()));
         }
@@ -115,7 +116,8 @@ async fn zip_response_unboxed(
         current_body: Body::empty().into_data_stream(),
         writer: Some(ZipWriter::new_stream(sink.clone())),
         sink,
-        _reservation: (reservation, user_reservation),
+        _reservation: reservation,
+        _user_reservation: user_reservation,
     };
     let buffers = futures::stream::try_unfold(archive, |mut archive| async move {
         let bytes = archive.next_bytes().await.inspect_err(|error| tracing::info!(%error, "aborted a zip download"))?;
@@ -149,7 +151,8 @@ struct ArchiveStream {
     /// The zip encoder, or `None` once the archive is finished.
     writer: Option<ZipWriter<StreamWriter<ArchiveBuffer>>>,
     sink: ArchiveBuffer,
-    _reservation: (SemaphorePermit<'static>, OwnedSemaphorePermit),
+    _reservation: SemaphorePermit<'static>,
+    _user_reservation: OwnedSemaphorePermit,
 }
 
 impl ArchiveStream {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_admin::api;
-use cairn_gateway_admin_types::call as types;
+use cairn_gateway_admin_types::call::{AdminCall, AdminRequestParts, decode_body};
 use cairn_gateway_admin_types::history::HistoryOverview;
 use cairn_gateway_core::audit::{AuditTrail, ResponseSummary};
 use cairn_gateway_core::gate;
@@ -77,10 +77,23 @@ pub struct ConsoleRequest {
     pub form: RequestParams,
     /// The error, if the posted action failed.
     pub action_error: Option<S3Error>,
-    /// The S3 or IAM operation that this request's audit entry reports, and whether it is a change.
-    audited_operation: Arc<Mutex<(&'static str, bool)>>,
+    audited_operation: Arc<Mutex<AuditedOperation>>,
     /// The memory reservation for the last large response document that was read.
     reservation: Mutex<Option<ResponseReservation>>,
+}
+
+/// The user on whose behalf a [`ConsoleRequest`] makes its calls.
+pub struct LoggedInUser {
+    pub login: ConsoleLogin,
+    pub caller: Caller,
+    /// See [`ConsoleRequest::origin`].
+    pub origin: String,
+}
+
+/// The S3 or IAM operation that a console request's audit entry reports.
+struct AuditedOperation {
+    name: &'static str,
+    is_change: bool,
 }
 
 /// An S3 request that the console makes.
@@ -141,7 +154,7 @@ impl S3Call {
 }
 
 fn decode_api_response<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
-    types::decode_body(body).map_err(|error| {
+    decode_body(body).map_err(|error| {
         tracing::error!(%error, "failed to decode a response for a console page");
         Code::InternalError.into()
     })
@@ -159,10 +172,12 @@ impl FromRequestParts<()> for ConsoleRequest {
 impl ConsoleRequest {
     pub fn new(
         gateway: Gateway,
-        (login, caller, origin): (ConsoleLogin, Caller, String),
-        (id, trail): (Arc<str>, AuditTrail),
+        LoggedInUser { login, caller, origin }: LoggedInUser,
+        id: Arc<str>,
+        trail: AuditTrail,
         head: &request::Parts,
-        (path, query): (String, RequestParams),
+        path: String,
+        query: RequestParams,
     ) -> Self {
         let mut headers = HeaderMap::new();
         for name in &FORWARDED_HEADERS {
@@ -172,7 +187,7 @@ impl ConsoleRequest {
         }
         let peer = head.extensions.get::<RemotePeer>().copied();
         let form = RequestParams::default();
-        let audited_operation = Arc::new(Mutex::new(("Console", false)));
+        let audited_operation = Arc::new(Mutex::new(AuditedOperation { name: "Console", is_change: false }));
         let reservation = Mutex::default();
         Self {
             gateway,
@@ -199,7 +214,7 @@ impl ConsoleRequest {
     /// Returns a function that gives the operation name under which this request is logged, even after its end.
     pub fn operation_name_getter(&self) -> impl Fn() -> &'static str + use<> {
         let audited_operation = self.audited_operation.clone();
-        move || audited_operation.lock().0
+        move || audited_operation.lock().name
     }
 
     /// Returns a query parameter, or an empty string if it is absent.
@@ -207,12 +222,12 @@ impl ConsoleRequest {
         self.query.get(name).unwrap_or_default()
     }
 
-    /// Returns the `bucket_param` query parameter. It is required, because a call without it would address the service.
+    /// Returns the `bucket` query parameter. It is required, because a call without it would address the service.
     pub fn bucket_param(&self) -> Result<&str, S3Error> {
         Some(self.query_param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
     }
 
-    /// Returns the `key_param` query parameter. It is required, because a call without it would address the bucket.
+    /// Returns the `key` query parameter. It is required, because a call without it would address the bucket.
     pub fn key_param(&self) -> Result<&str, S3Error> {
         match self.query_param("key") {
             "" => Err(Code::NoSuchKey.into()),
@@ -300,9 +315,9 @@ impl ConsoleRequest {
     /// change get none.
     fn audit_trail_for_call(&self, name: &'static str, is_change: bool) -> (AuditTrail, bool) {
         let mut audited_operation = self.audited_operation.lock();
-        match (audited_operation.1, is_change) {
+        match (audited_operation.is_change, is_change) {
             (false, _) => {
-                *audited_operation = (name, is_change);
+                *audited_operation = AuditedOperation { name, is_change };
                 (self.trail.clone(), false)
             }
             (true, true) => (self.trail.for_additional_operation(), true),
@@ -361,14 +376,14 @@ impl ConsoleRequest {
     ///
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
-    pub async fn call_api<R: DeserializeOwned>(&self, call: types::AdminCall<R>) -> Result<R, S3Error> {
+    pub async fn call_api<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R, S3Error> {
         decode_api_response(&self.read_body(self.dispatch_api(call.request).await).await?)
     }
 
     #[inline(never)]
     fn dispatch_api(
         &self,
-        types::AdminRequestParts { route, segments, query, body }: types::AdminRequestParts,
+        AdminRequestParts { route, segments, query, body }: AdminRequestParts,
     ) -> BoxFuture<'_, HandlerResult> {
         Box::pin(async move {
             let path = segments.join("/");

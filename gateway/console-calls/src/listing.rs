@@ -12,6 +12,15 @@ pub fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
+/// How far below its prefix a listing reaches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ListingDepth {
+    /// Keys are grouped into folders at the next slash.
+    OneLevel,
+    /// All keys below the prefix are listed.
+    Recursive,
+}
+
 /// One page of a listing of the objects whose keys begin with a prefix.
 pub struct ListedObjectsPage {
     /// The common prefixes up to the next slash.
@@ -28,29 +37,33 @@ pub struct ListedObject {
     pub modified: String,
 }
 
-/// Lists one page. Keys are grouped into folders at the next slash unless `deep` is set.
+/// Lists one page. `after` is the continuation token, or empty for the first page.
 #[inline(never)]
 pub fn list_objects<'a>(
     request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
-    page: (&'a str, usize, bool),
+    after: &'a str,
+    max_keys: usize,
+    depth: ListingDepth,
 ) -> BoxFuture<'a, Result<ListedObjectsPage, S3Error>> {
-    Box::pin(list_objects_unboxed(request, bucket, prefix, page))
+    Box::pin(list_objects_unboxed(request, bucket, prefix, after, max_keys, depth))
 }
 
 async fn list_objects_unboxed(
     request: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
-    (after, max_keys, is_recursive): (&str, usize, bool),
+    after: &str,
+    max_keys: usize,
+    depth: ListingDepth,
 ) -> Result<ListedObjectsPage, S3Error> {
     let mut call = S3Call::get(bucket, "")
         .with_query("list-type", "2")
         .with_query("encoding-type", "url")
         .with_query("prefix", prefix);
     call = call.with_query("max-keys", max_keys.to_string());
-    if !is_recursive {
+    if depth == ListingDepth::OneLevel {
         call = call.with_query("delimiter", "/");
     }
     if !after.is_empty() {
@@ -95,34 +108,38 @@ pub struct ListedVersionsPage {
     pub next: Option<(String, String)>,
 }
 
-/// Lists one page of versions, like [`list_objects`].
+/// Lists one page of versions, like [`list_objects`]. `after` is the key and version after which it begins.
 #[inline(never)]
 pub fn list_versions<'a>(
     request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
-    page: ((&'a str, &'a str), usize, bool),
+    after: (&'a str, &'a str),
+    max_keys: usize,
+    depth: ListingDepth,
 ) -> BoxFuture<'a, Result<ListedVersionsPage, S3Error>> {
-    Box::pin(list_versions_unboxed(request, bucket, prefix, page))
+    Box::pin(list_versions_unboxed(request, bucket, prefix, after, max_keys, depth))
 }
 
 async fn list_versions_unboxed(
     request: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
-    (after, max_keys, is_recursive): ((&str, &str), usize, bool),
+    (key_marker, version_marker): (&str, &str),
+    max_keys: usize,
+    depth: ListingDepth,
 ) -> Result<ListedVersionsPage, S3Error> {
     let mut call = S3Call::get(bucket, "")
         .with_query("versions", "")
         .with_query("encoding-type", "url")
         .with_query("prefix", prefix);
     call = call.with_query("max-keys", max_keys.to_string());
-    if !is_recursive {
+    if depth == ListingDepth::OneLevel {
         call = call.with_query("delimiter", "/");
     }
-    if !after.0.is_empty() {
-        call = call.with_query("key-marker", after.0);
-        call = if after.1.is_empty() { call } else { call.with_query("version-id-marker", after.1) };
+    if !key_marker.is_empty() {
+        call = call.with_query("key-marker", key_marker);
+        call = if version_marker.is_empty() { call } else { call.with_query("version-id-marker", version_marker) };
     }
     let listing = request.read_xml(call).await?;
     let versions = listing.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker"));

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::list_objects;
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{XmlDocument, is_xml_representable};
 use http::Method;
@@ -28,7 +28,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
         if started.elapsed() >= BATCH_DURATION {
             return Ok(selection.progress_page(request, "delete", deleted_count, html! {}));
         }
-        let page = list_objects(request, &selection.bucket, prefix, ("", MAX_SELECTED, true)).await?;
+        let page = list_objects(request, &selection.bucket, prefix, "", MAX_SELECTED, ListingDepth::Recursive).await?;
         let keys: Vec<String> = page.objects.into_iter().map(|object| object.key).collect();
         deleted_count += delete_keys(request, &selection.bucket, &keys).await?;
         if page.next.is_empty() {

@@ -339,7 +339,14 @@ fn is_too_large(form: &RequestParams) -> bool {
     elements > MAX_ELEMENTS
 }
 
-/// Returns the posted document, and whether anything is filled in.
+/// The document that an editor's form posted.
+pub(crate) struct PostedDocument {
+    pub document: XmlElement,
+    /// Whether anything is filled in.
+    pub is_filled: bool,
+}
+
+/// Returns the posted document.
 ///
 /// # Errors
 /// `MalformedXML`; `MaxMessageLengthExceeded` for more elements than [`MAX_ELEMENTS`].
@@ -347,7 +354,7 @@ pub(crate) fn parse_posted_document(
     fields: &[FormField],
     root: &str,
     form: &RequestParams,
-) -> Result<(XmlElement, bool), S3Error> {
+) -> Result<PostedDocument, S3Error> {
     if is_too_large(form) {
         return Err(S3Error::with(
             Code::MaxMessageLengthExceeded,
@@ -355,15 +362,15 @@ pub(crate) fn parse_posted_document(
         ));
     }
     if let Some(text) = form.get("xml") {
-        return Ok((XmlElement::parse(text.as_bytes())?, true));
+        return Ok(PostedDocument { document: XmlElement::parse(text.as_bytes())?, is_filled: true });
     }
     let mut document = XmlElement { name: root.to_owned(), ..XmlElement::default() };
     let is_filled = FormValues::from_form(form).write_to_element(fields, "", &mut document);
     wrap_filters_in_and(&mut document);
-    Ok((document, is_filled))
+    Ok(PostedDocument { document, is_filled })
 }
 
-/// Renders the hidden field `stored_hash_field`, a hash of the document that was stored when the form was first shown. It lets
+/// Renders the hidden field `seen`, a hash of the document that was stored when the form was first shown. It lets
 /// [`check_unchanged`] detect a concurrent change.
 pub(crate) fn stored_hash_field(form: &RequestParams, stored: &str) -> Markup {
     hidden_input("seen", form.get("seen").unwrap_or(&blake3::hash(stored.as_bytes()).to_hex()))

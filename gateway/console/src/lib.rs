@@ -33,7 +33,7 @@ mod usage;
 
 pub use self::frame::InMemoryPage;
 
-pub use cairn_gateway_console_calls::call::{ConsoleRequest, read_form};
+pub use cairn_gateway_console_calls::call::{ConsoleRequest, LoggedInUser, read_form};
 
 pub use self::cookies::request_cookies;
 pub use self::form::CSRF_TOKEN;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedObject, list_objects, percent_decode};
+use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects, percent_decode};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestedVersion;
@@ -100,7 +100,7 @@ impl ObjectSelection {
         let mut is_complete = true;
         for key in &self.keys {
             // A key sorts before all longer keys with that prefix.
-            match list_objects(request, &self.bucket, key, ("", 1, false)).await {
+            match list_objects(request, &self.bucket, key, "", 1, ListingDepth::OneLevel).await {
                 Ok(page) => page.objects.into_iter().filter(|object| object.key == *key).for_each(&mut *on_object),
                 Err(error) if error.code == Code::AccessDenied => is_complete = false,
                 Err(error) => return Err(error),
@@ -112,7 +112,8 @@ impl ObjectSelection {
                 if objects >= MAX_COUNTED_OBJECTS {
                     return Ok(false);
                 }
-                let page = list_objects(request, &self.bucket, prefix, (&next, MAX_SELECTED, true)).await?;
+                let page =
+                    list_objects(request, &self.bucket, prefix, &next, MAX_SELECTED, ListingDepth::Recursive).await?;
                 objects += page.objects.len();
                 for object in page.objects {
                     // `on_object` may evaluate a large policy.

@@ -1,7 +1,7 @@
 //! Bucket usage page. It counts by listing, in batches; the form carries the running totals.
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{list_versions, percent_decode};
+use cairn_gateway_console_calls::listing::{ListingDepth, list_versions, percent_decode};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
@@ -26,7 +26,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let mut next = Some((percent_decode(request.form_field("key")), request.form_field("version").to_owned()));
     for _ in 0..LISTINGS_PER_REQUEST {
         let Some((key, version)) = &next else { break };
-        let page = list_versions(request, bucket, "", ((key, version), 1_000, true)).await?;
+        let page = list_versions(request, bucket, "", (key, version), 1_000, ListingDepth::Recursive).await?;
         for entry in &page.versions {
             let increment = match entry.size {
                 Some(bytes) if entry.is_current => [1, bytes, 0, 0, 0],

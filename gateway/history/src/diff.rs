@@ -1,6 +1,6 @@
 //! Lists the keys that differ between two points. The response shows no more of an object than a listing does.
 
-use cairn_gateway_admin_types::history::{self as shown, ChangeKind, DiffPage, ObjectSummary};
+use cairn_gateway_admin_types::history::{ChangeKind, DiffPage, KeyDifference, ObjectSummary};
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gate::history::{self, HistoryAction};
 use cairn_gateway_core::gateway::Gateway;
@@ -33,14 +33,15 @@ pub async fn get_diff(gateway: &Gateway, request: GatewayRequest) -> Result<Diff
     input::check_key_len("prefix", prefix)?;
     input::check_key_len("after", after.unwrap_or_default())?;
     let limit = input::parse_count_parameter(&request, "limit")?.unwrap_or(PAGE_LEN).min(PAGE_LEN);
-    let DifferencePage { entries, next } = fetch_diff_page(&access, (Some(&from), &to), prefix, after, limit).await?;
+    let DifferencePage { entries, next } = fetch_diff_page(&access, Some(&from), &to, prefix, after, limit).await?;
     Ok(DiffPage { changes: entries.iter().map(render_difference).collect(), next })
 }
 
 /// Fetches up to `limit` keys after `after` that differ between two points. Without `from`, every key at `to` differs.
 pub async fn fetch_diff_page(
     access: &BucketAccess,
-    (from, to): (Option<&HistoryPoint>, &HistoryPoint),
+    from: Option<&HistoryPoint>,
+    to: &HistoryPoint,
     prefix: &str,
     after: Option<&str>,
     limit: u32,
@@ -56,13 +57,13 @@ pub async fn fetch_diff_page(
     Ok(DifferencePage { entries, next })
 }
 
-fn render_difference(VersionDifference { key, from, to }: &VersionDifference) -> shown::KeyDifference {
+fn render_difference(VersionDifference { key, from, to }: &VersionDifference) -> KeyDifference {
     let change = match (from, to) {
         (None, _) => ChangeKind::Added,
         (_, None) => ChangeKind::Removed,
         _ => ChangeKind::Modified,
     };
-    shown::KeyDifference {
+    KeyDifference {
         key: key.clone(),
         change,
         from: from.as_deref().map(render_object),

@@ -1,6 +1,8 @@
 //! A bucket's history settings. Every route here returns the overview.
 
-use cairn_gateway_admin_types::history::{self as shown, HistoryUsageReport, NewSchedule, NewWindow};
+use cairn_gateway_admin_types::history::{
+    HistoryOverview, HistoryUsageReport, NewSchedule, NewWindow, ScheduleSummary,
+};
 use cairn_gateway_core::audit::{AuditSubject, AuditTrail};
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gate::history::{self, HistoryAction};
@@ -18,12 +20,12 @@ use cairn_storage_base::types::now_ms;
 use super::step::{history_rejection_to_s3, submit_history_command};
 use super::{input, snapshots};
 
-pub async fn get_overview(gateway: &Gateway, request: GatewayRequest) -> Result<shown::HistoryOverview, S3Error> {
+pub async fn get_overview(gateway: &Gateway, request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
     let access = history::authorize_history_action(gateway, &request, HistoryAction::ListSnapshots).await?;
     Ok(render_overview(access.bucket_name(), load_overview(&access).await?))
 }
 
-pub async fn put_window(gateway: &Gateway, mut request: GatewayRequest) -> Result<shown::HistoryOverview, S3Error> {
+pub async fn put_window(gateway: &Gateway, mut request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
     let access = history::authorize_history_action(gateway, &request, HistoryAction::Configure).await?;
     let NewWindow { window_ms } =
         input::read_json_body(gateway, &mut request, r#"{"window_ms": a number or null}"#).await?;
@@ -39,7 +41,7 @@ pub async fn put_schedule(
     gateway: &Gateway,
     mut request: GatewayRequest,
     name: &str,
-) -> Result<shown::HistoryOverview, S3Error> {
+) -> Result<HistoryOverview, S3Error> {
     request.trail.record_subject(AuditSubject::Schedule, name);
     let access = history::authorize_history_action(gateway, &request, HistoryAction::Configure).await?;
     let NewSchedule { every_ms, keep } =
@@ -76,7 +78,7 @@ pub async fn delete_schedule(
     gateway: &Gateway,
     request: GatewayRequest,
     name: &str,
-) -> Result<shown::HistoryOverview, S3Error> {
+) -> Result<HistoryOverview, S3Error> {
     request.trail.record_subject(AuditSubject::Schedule, name);
     let access = history::authorize_history_action(gateway, &request, HistoryAction::Configure).await?;
     if !is_valid_snapshot_name(name) {
@@ -95,10 +97,7 @@ pub async fn load_overview(access: &BucketAccess) -> Result<BucketHistoryOvervie
     overview.ok_or_else(|| no_such_bucket(access.bucket_name()))
 }
 
-async fn overview_after_change(
-    access: &BucketAccess,
-    request: GatewayRequest,
-) -> Result<shown::HistoryOverview, S3Error> {
+async fn overview_after_change(access: &BucketAccess, request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
     let mut overview = load_overview(access).await?;
     // The audit line keeps the decision on the change.
     let request = GatewayRequest { trail: AuditTrail::default(), ..request };
@@ -110,9 +109,9 @@ async fn overview_after_change(
     Ok(render_overview(access.bucket_name(), overview))
 }
 
-fn render_overview(bucket: &str, overview: BucketHistoryOverview) -> shown::HistoryOverview {
-    let schedule = |SnapshotSchedule { name, every_ms, keep }| shown::ScheduleSummary { name, every_ms, keep };
-    shown::HistoryOverview {
+fn render_overview(bucket: &str, overview: BucketHistoryOverview) -> HistoryOverview {
+    let schedule = |SnapshotSchedule { name, every_ms, keep }| ScheduleSummary { name, every_ms, keep };
+    HistoryOverview {
         bucket: bucket.to_owned(),
         window_ms: overview.window_ms,
         default_window_ms: overview.default_window_ms,

@@ -5,9 +5,7 @@
 //! pinned with a snapshot, because the window or a schedule could otherwise drop it halfway.
 
 use cairn_gateway_admin_types::call::encode_body;
-use cairn_gateway_admin_types::history::{
-    self as shown, HistoryRestoreRequest as Options, KeyFailure, RestoreStep, RestoredKey,
-};
+use cairn_gateway_admin_types::history::{HistoryRestoreRequest, KeyFailure, RestoreAction, RestoreStep, RestoredKey};
 use cairn_gateway_core::audit::{AuditSubject, AuditTrail};
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gate::history::{self, HistoryAction, KeyTransfer};
@@ -58,7 +56,7 @@ impl RestoreCursor {
 struct RestoreJob<'a> {
     access: &'a BucketAccess,
     trail: &'a AuditTrail,
-    options: &'a Options,
+    options: &'a HistoryRestoreRequest,
     to: HistoryPoint,
     markers: RestoreMarkers,
     cursor: RestoreCursor,
@@ -70,7 +68,7 @@ struct RestoreJob<'a> {
 pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) -> Result<RestoreStep, S3Error> {
     // Authorization needs the prefix, which is in the body.
     let expected_fields = r#"{"to", "prefix", "exact", "missing_only", "dry_run", "no_undo", "cursor"}"#;
-    let options: Options = input::read_json_body(gateway, &mut request, expected_fields).await?;
+    let options: HistoryRestoreRequest = input::read_json_body(gateway, &mut request, expected_fields).await?;
     request.trail.record_bucket_and_key(&request.bucket, &options.prefix);
     let to = input::parse_point_parameter(&request, "to", &options.to)?;
     input::check_key_len("prefix", &options.prefix)?;
@@ -83,7 +81,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     let entry = access.refresh_bucket().await?.entry.clone();
 
     // A cursor is valid only for the same request of the same caller.
-    let Options { prefix, dry_run, no_undo, .. } = &options;
+    let HistoryRestoreRequest { prefix, dry_run, no_undo, .. } = &options;
     let request_id =
         encode_body(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
     let scope = [(options.exact, ", exact"), (options.missing_only, ", missing only")];
@@ -129,7 +127,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     // After a failed first step, the client has no cursor to go on with.
     let can_unpin = result.as_ref().map_or(options.cursor.is_none(), |is_done| *is_done);
     if let Some(pin) = cursor.pin.as_ref().filter(|_| can_unpin) {
-        snapshots::delete_pin(gateway, access.pass(), (entry.group, entry.id), pin).await;
+        snapshots::delete_pin(gateway, access.pass(), entry.group, entry.id, pin).await;
     }
     let undo = cursor.first_undo.clone().or_else(|| cursor.undo.clone());
     let is_done = result.map_err(|error| match &undo {
@@ -192,7 +190,7 @@ impl RestoreJob<'_> {
     }
 
     async fn fetch_page(&self, prefix: &str, after: Option<&str>, limit: u32) -> Result<DifferencePage, S3Error> {
-        match diff::fetch_diff_page(self.access, (Some(&HistoryPoint::Now), &self.source_point()), prefix, after, limit)
+        match diff::fetch_diff_page(self.access, Some(&HistoryPoint::Now), &self.source_point(), prefix, after, limit)
             .await
         {
             Err(error) if error.code == Code::NoSuchSnapshot && self.cursor.pin.is_some() => Err(S3Error::with(
@@ -301,7 +299,7 @@ impl RestoreJob<'_> {
         self.response_len += key.len() + RESPONSE_ENTRY_LEN;
         match result {
             Ok(()) => {
-                let action = if to.is_some() { shown::RestoreAction::Restore } else { shown::RestoreAction::Delete };
+                let action = if to.is_some() { RestoreAction::Restore } else { RestoreAction::Delete };
                 let size = to.as_ref().or(from.as_ref()).map_or(0, |record| record.size);
                 self.changes.push(RestoredKey { key: key.clone(), action, size });
             }

@@ -89,7 +89,7 @@ async fn a_public_policy_gives_nobody_the_history() {
     // A session is the one caller whose own policies an Allow for everyone overrides.
     let session = CallerSession::default();
     let federated =
-        Arc::new(ben.to_federated_user(("arn:aws:sts::000000000000:federated-user/b".into(), "b".into()), session));
+        Arc::new(ben.to_federated_user("arn:aws:sts::000000000000:federated-user/b".into(), "b".into(), session));
     for caller in [CallerIdentity::anonymous(), ben, federated] {
         assert_eq!(fixture.get_text(&caller, "/bucket/k").await.unwrap(), "new");
         assert_no_history(&mut fixture, &caller).await;

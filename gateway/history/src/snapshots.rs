@@ -1,7 +1,7 @@
 //! Creates and deletes snapshots.
 
 use cairn_gateway_admin_types::call::EmptyResponse;
-use cairn_gateway_admin_types::history::{self as shown, NamedPoint};
+use cairn_gateway_admin_types::history::{self as wire, NamedPoint, SnapshotSummary};
 use cairn_gateway_core::audit::AuditSubject;
 use cairn_gateway_core::gate::history::{self, HistoryAction};
 use cairn_gateway_core::gate::{AuthorizedPass, BucketAccess};
@@ -23,10 +23,7 @@ use super::step::{history_rejection_to_s3, submit_history_command};
 /// How long the snapshot of a restore or fork lasts if that is never finished: seven days.
 const JOB_LIFETIME_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-pub async fn create_snapshot(
-    gateway: &Gateway,
-    mut request: GatewayRequest,
-) -> Result<shown::SnapshotSummary, S3Error> {
+pub async fn create_snapshot(gateway: &Gateway, mut request: GatewayRequest) -> Result<SnapshotSummary, S3Error> {
     let access = history::authorize_history_action(gateway, &request, HistoryAction::CreateSnapshot).await?;
     let NamedPoint { name, at } = input::read_json_body(gateway, &mut request, r#"{"name", "at"}"#).await?;
     request.trail.record_subject(AuditSubject::Snapshot, &name);
@@ -90,7 +87,7 @@ pub async fn pin_point(access: &BucketAccess, job: &str, at: &HistoryPoint) -> R
 }
 
 /// Deletes a snapshot that [`pin_point`] created. A failure is only logged, because the snapshot expires.
-pub async fn delete_pin(gateway: &Gateway, pass: AuthorizedPass, (group, bucket): (GroupId, BucketId), name: &str) {
+pub async fn delete_pin(gateway: &Gateway, pass: AuthorizedPass, group: GroupId, bucket: BucketId, name: &str) {
     let command = HistoryCommand::DeleteSnapshot { bucket, name: name.to_owned() };
     let error = match gateway.client(pass).submit(group, command).await {
         Ok(Ok(_) | Err(Rejection::UnknownBucket | Rejection::History(HistoryError::NoSuchSnapshot))) => return,
@@ -103,15 +100,15 @@ pub async fn delete_pin(gateway: &Gateway, pass: AuthorizedPass, (group, bucket)
 pub fn render_snapshot(
     bucket: &str,
     BucketSnapshot { name, at_ms, kind, expires_ms, .. }: BucketSnapshot,
-) -> shown::SnapshotSummary {
+) -> SnapshotSummary {
     let (kind, schedule) = match kind {
-        SnapshotKind::Manual => (shown::SnapshotKind::Manual, None),
-        SnapshotKind::Scheduled(schedule) => (shown::SnapshotKind::Scheduled, Some(schedule)),
-        SnapshotKind::Undo => (shown::SnapshotKind::Undo, None),
-        SnapshotKind::Job => (shown::SnapshotKind::Job, None),
+        SnapshotKind::Manual => (wire::SnapshotKind::Manual, None),
+        SnapshotKind::Scheduled(schedule) => (wire::SnapshotKind::Scheduled, Some(schedule)),
+        SnapshotKind::Undo => (wire::SnapshotKind::Undo, None),
+        SnapshotKind::Job => (wire::SnapshotKind::Job, None),
     };
     let bucket = view_name(bucket, &name);
-    shown::SnapshotSummary {
+    SnapshotSummary {
         name,
         time: format_rfc_3339(at_ms),
         kind,

@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use cairn_gateway_admin_types::identities::{self as shown, NewGrant};
+use cairn_gateway_admin_types::identities::{GrantDetails, GrantPage, GrantRight, NewGrant};
 use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::audit::AuditSubject;
 use cairn_gateway_core::bucket::Bucket;
@@ -64,7 +64,7 @@ async fn list_bucket_grants(gateway: Gateway, request: GatewayRequest) -> Handle
     let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
     let (grants, _reservation) =
         GrantFilter::from_request(&gateway, &request).await?.matching_grants(&gateway, &access).await?;
-    Ok(json_response(shown::GrantPage { grants, next: None }))
+    Ok(json_response(GrantPage { grants, next: None }))
 }
 
 async fn put_grant(gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
@@ -73,14 +73,15 @@ async fn put_grant(gateway: Gateway, mut request: GatewayRequest) -> HandlerResu
     let new_grant: NewGrant = serde_json::from_slice(&request.read_document(&gateway).await?)
         .map_err(|_| S3Error::with(Code::InvalidArgument, message))?;
     request.trail.record_subject(AuditSubject::User, &new_grant.user);
-    let right =
-        if new_grant.right == shown::GrantRight::Write { ObjectGrantRight::Write } else { ObjectGrantRight::Read };
+    let right = if new_grant.right == GrantRight::Write { ObjectGrantRight::Write } else { ObjectGrantRight::Read };
     let grant = ObjectGrant { right, until_ms: parse_expiry(new_grant.until.as_deref())? };
     let user = find_user(&gateway, &new_grant.user, false).await?;
-    change_grant(&gateway, &access, (user, &new_grant.key), Some(grant)).await?;
+    change_grant(&gateway, &access, user, &new_grant.key, Some(grant)).await?;
     Ok(json_response(render_grant(
         access.bucket_name(),
-        (user, GrantScope::parse(&new_grant.key), grant),
+        user,
+        GrantScope::parse(&new_grant.key),
+        grant,
         Some(&new_grant.user),
     )))
 }
@@ -93,7 +94,7 @@ async fn revoke_grant(gateway: Gateway, request: GatewayRequest) -> HandlerResul
     };
     request.trail.record_subject(AuditSubject::User, user);
     let user = find_user(&gateway, user, true).await?;
-    change_grant(&gateway, &access, (user, key), None).await?;
+    change_grant(&gateway, &access, user, key, None).await?;
     Ok(no_content())
 }
 
@@ -111,7 +112,8 @@ async fn find_user(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<Use
 async fn change_grant(
     gateway: &Gateway,
     access: &BucketAccess,
-    (user, key): (UserId, &str),
+    user: UserId,
+    key: &str,
     grant: Option<ObjectGrant>,
 ) -> Result<(), S3Error> {
     let scope = GrantScope::parse(key);
@@ -178,7 +180,7 @@ impl<'a> GrantFilter<'a> {
         &self,
         gateway: &Gateway,
         access: &BucketAccess,
-    ) -> Result<(Vec<shown::GrantDetails>, DocumentReservation), S3Error> {
+    ) -> Result<(Vec<GrantDetails>, DocumentReservation), S3Error> {
         let settings = access.refresh_bucket().await?;
         let grants = settings.grants.as_ref().ok_or(Code::InternalError)?.list(now_ms(), self.user, self.scope);
         let reservation = gateway.document_budget().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
@@ -189,22 +191,24 @@ impl<'a> GrantFilter<'a> {
             }
         }
         let name = |user: &UserId| names.get(user)?.as_ref().map(|user| user.name.as_str());
-        Ok((
-            grants.into_iter().map(|grant| render_grant(access.bucket_name(), grant, name(&grant.0))).collect(),
-            reservation,
-        ))
+        let details = grants
+            .into_iter()
+            .map(|(user, scope, grant)| render_grant(access.bucket_name(), user, scope, grant, name(&user)));
+        Ok((details.collect(), reservation))
     }
 }
 
 fn render_grant(
     bucket: &str,
-    (user, scope, grant): (UserId, GrantScope<'_>, ObjectGrant),
+    user: UserId,
+    scope: GrantScope<'_>,
+    grant: ObjectGrant,
     name: Option<&str>,
-) -> shown::GrantDetails {
-    shown::GrantDetails {
+) -> GrantDetails {
+    GrantDetails {
         bucket: bucket.to_owned(),
         key: scope.to_string(),
-        right: if grant.right == ObjectGrantRight::Write { shown::GrantRight::Write } else { shown::GrantRight::Read },
+        right: if grant.right == ObjectGrantRight::Write { GrantRight::Write } else { GrantRight::Read },
         until: grant.until_ms.map(format_iso_8601),
         user: name.map(str::to_owned),
         user_id: user.to_string(),
@@ -247,5 +251,5 @@ async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerRe
             break;
         }
     }
-    Ok(json_response(shown::GrantPage { grants, next: last.filter(|_| more).cloned() }))
+    Ok(json_response(GrantPage { grants, next: last.filter(|_| more).cloned() }))
 }

@@ -27,15 +27,28 @@ const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The unit of times in `/proc/self/stat`.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// The figures that the admin API's status lacks.
+/// The values that the admin API's status lacks.
 #[derive(Default)]
 struct ServerInfoExtras {
     region: String,
     version_counts: VersionCounts,
-    /// The node and device number of each disk's file system, by disk ID.
-    file_systems: HashMap<String, (u64, u64)>,
-    /// The node that runs in this process, and its uptime in seconds. Nodes do not report their uptime to each other.
-    uptime: Option<(u64, u64)>,
+    /// Each disk's file system, by disk ID.
+    file_systems: HashMap<String, FileSystemId>,
+    /// The uptime of the node that runs in this process. Nodes do not report their uptime to each other.
+    uptime: Option<NodeUptime>,
+}
+
+/// Identifies a file system within the cluster.
+#[derive(PartialEq)]
+struct FileSystemId {
+    node: u64,
+    device: u64,
+}
+
+#[derive(Clone, Copy)]
+struct NodeUptime {
+    node: u64,
+    seconds: u64,
 }
 
 /// Handles `server_info`.
@@ -45,18 +58,17 @@ pub(super) async fn server_info(gateway: &Gateway, pass: AuthorizedPass) -> Resu
         tokio::join!(api::health_report(gateway, pass), versions::count_versions(client), query_file_systems(client));
     let own_node = client.map().disks.iter().find(|disk| client.is_local(disk.id)).map(|disk| disk.node.0);
     let region = gateway.settings().region.clone();
-    Ok(render_server_info(
-        &status?,
-        &ServerInfoExtras { region, version_counts, file_systems, uptime: own_node.zip(process_uptime()) },
-    ))
+    let status = status?;
+    let uptime = own_node.zip(process_uptime()).map(|(node, seconds)| NodeUptime { node, seconds });
+    Ok(render_server_info(&status, &ServerInfoExtras { region, version_counts, file_systems, uptime }))
 }
 
-async fn query_file_systems(client: &Client) -> HashMap<String, (u64, u64)> {
+async fn query_file_systems(client: &Client) -> HashMap<String, FileSystemId> {
     let map = client.map();
     let queries = map.disks.iter().filter(|disk| client.is_up(disk.id)).map(|disk| async move {
         let service = client.repair_disk(disk.id)?;
         let condition = timeout(DISK_REPORT_TIMEOUT, service.condition()).await.ok()?.ok()??;
-        Some((disk.id.to_string(), (disk.node.0, condition.file_system)))
+        Some((disk.id.to_string(), FileSystemId { node: disk.node.0, device: condition.file_system }))
     });
     join_all(queries).await.into_iter().flatten().collect()
 }
@@ -87,7 +99,7 @@ fn render_server_info(status: &HealthReport, extras: &ServerInfoExtras) -> Value
         json!({
             "state": if node.up { "online" } else { "offline" },
             "endpoint": node.address,
-            "uptime": extras.uptime.filter(|(id, _)| node.id == *id).map(|(_, seconds)| seconds),
+            "uptime": extras.uptime.filter(|uptime| uptime.node == node.id).map(|uptime| uptime.seconds),
             "version": node.version,
             "drives": node_disks.map(|disk| render_drive(disk, extras)).collect::<Vec<_>>(),
             "poolNumber": 1,
@@ -160,7 +172,8 @@ mod tests {
             "disks": [disk("a", true), disk("b", true), disk("c", true), disk("d", false)],
             "groups": [{ "group": 1, "buckets": 1, "objects": 2 }, { "group": 2 }, { "group": 3, "buckets": 4, "objects": 5 }],
         });
-        let file_systems = [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), (7, device))).into();
+        let file_systems =
+            [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), FileSystemId { node: 7, device })).into();
         let info = render_server_info(
             &status_from_json(status),
             &ServerInfoExtras { file_systems, ..ServerInfoExtras::default() },

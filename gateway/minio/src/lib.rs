@@ -1,7 +1,7 @@
 //! The subset of MinIO's admin API that applies to Cairn. It manages the same users, groups, keys and policies as the
 //! admin API, and reports the cluster status. The `table` module has a row for each call. As in `iam`, handlers have no
 //! side effects: from the parameters, the body, the caller and the user table they produce a response and the commands
-//! to apply. The signature has already been verified. `sealed` handles payloads encrypted with a secret key.
+//! to apply. The signature has already been verified.
 //!
 //! MinIO identifies a user by an access key. Here that is the user's name, which is also the access key for users
 //! created through this API. The root user is not one of these users: only root can access root's keys.
@@ -128,18 +128,20 @@ impl MinioCall {
 pub fn handle_call<'a>(
     gateway: &'a Gateway,
     call: MinioCall,
-    access: (AuthorizedPass, AdminReach),
+    pass: AuthorizedPass,
+    reach: AdminReach,
     request: &'a GatewayRequest,
     access_key: &'a str,
     body: &'a [u8],
 ) -> BoxFuture<'a, Result<MinioResponse, S3Error>> {
-    Box::pin(handle_call_unboxed(gateway, call, access, request, access_key, body))
+    Box::pin(handle_call_unboxed(gateway, call, pass, reach, request, access_key, body))
 }
 
 async fn handle_call_unboxed(
     gateway: &Gateway,
     call: MinioCall,
-    (pass, reach): (AuthorizedPass, AdminReach),
+    pass: AuthorizedPass,
+    reach: AdminReach,
     request: &GatewayRequest,
     access_key: &str,
     body: &[u8],

@@ -33,7 +33,7 @@ use cairn_gateway_core::routing::ApiRouter;
 use cairn_gateway_core::routing::extract::to_routable_request;
 use futures::future::BoxFuture;
 
-pub use self::cluster::{parse_change as cluster_change, preview_disk_change};
+pub use self::cluster::{parse_change, preview_disk_change};
 pub use self::health::{export_metrics, health_report};
 
 /// Maximum size of a request body, in bytes.

@@ -43,14 +43,20 @@ pub(super) async fn remove_bucket_quota(
 async fn bucket_quota_report(client: &Client, bucket: &str) -> Result<BucketQuota, S3Error> {
     let usage = load_bucket_usage(client, bucket).await?;
     let history = load_history_overview(client, bucket).await?;
-    let quota = render_quota(usage.map(|usage| (usage.counts_from.is_none(), usage)));
+    let quota = render_quota(usage.map(|usage| QuotaUsage { is_counted: usage.counts_from.is_none(), usage }));
     let (history_bytes, history_objects) = history.map(|history| (history.bytes, history.objects)).unzip();
     Ok(BucketQuota { bucket: bucket.to_owned(), quota, history_bytes, history_objects })
 }
 
-/// Renders a quota's usage, given whether the existing objects have been counted.
-fn render_quota(usage: Option<(bool, BucketUsage)>) -> settings::QuotaReport {
-    let (counted, usage) = usage.unzip();
+/// A quota with its usage.
+struct QuotaUsage {
+    usage: BucketUsage,
+    /// Whether the objects that existed before the quota have been counted.
+    is_counted: bool,
+}
+
+fn render_quota(usage: Option<QuotaUsage>) -> settings::QuotaReport {
+    let (counted, usage) = usage.map(|QuotaUsage { is_counted, usage }| (is_counted, usage)).unzip();
     let Quota { bytes, objects } = usage.as_ref().map(|usage| usage.quota).unwrap_or_default();
     let (used_bytes, used_objects) = usage.map(|usage| (usage.bytes, usage.objects)).unzip();
     settings::QuotaReport { bytes, objects, used_bytes, used_objects, counted }
@@ -117,8 +123,9 @@ async fn user_quota_report(client: &Client, user: UserId, name: &str) -> Result<
     let group_shares = shares::read_all_shares(client, user).await?;
     let quota = group_shares.iter().flatten().next().map(|share| share.quota);
     let UsageAmount { objects, bytes } = shares::total_usage(&group_shares);
-    let usage = quota.map(|quota| {
-        (shares::is_usage_counted(&group_shares, quota), BucketUsage { quota, bytes, objects, counts_from: None })
+    let usage = quota.map(|quota| QuotaUsage {
+        is_counted: shares::is_usage_counted(&group_shares, quota),
+        usage: BucketUsage { quota, bytes, objects, counts_from: None },
     });
     Ok(UserQuota { user: name.to_owned(), quota: render_quota(usage) })
 }
@@ -156,7 +163,7 @@ pub async fn set_bucket_quota(client: &Client, bucket: &str, quota: Option<Quota
 /// Returns a bucket's usage, if it has a quota.
 ///
 /// # Errors
-/// As [`set`].
+/// As [`set_bucket_quota`].
 pub async fn load_bucket_usage(client: &Client, bucket: &str) -> Result<Option<BucketUsage>, S3Error> {
     let entry = find_active_bucket(client, bucket).await?;
     let usage = client.read(entry.group, queries::Usage { bucket: entry.id }).await?;

@@ -36,7 +36,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let status = api::health_report(&request.gateway, pass).await?;
     let unit = find_requested_unit(request, &status)?;
     let preview = |force| {
-        let parsed = api::cluster_change(unit.kind, &unit.id, action, force);
+        let parsed = api::parse_change(unit.kind, &unit.id, action, force);
         parsed.map(|(target, change)| api::preview_disk_change(&request.gateway, pass, target, change))
     };
     let mut new_map = preview(false)?.await;

@@ -10,7 +10,7 @@ use cairn_gateway_admin_types::status::{
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 
-use super::summary::summarize_health;
+use super::summary::{HealthSummary, summarize_health};
 use super::{DECOMMISSION, ROOT_ONLY, SERVER_INFO, authorize_admin_action, is_admin_action_allowed, plots};
 use crate::formatting::format_size;
 use crate::language::{format_number, t, tf, tn};
@@ -64,9 +64,13 @@ pub(super) fn render_live_heading(title: &str, status: Option<&HealthReport>) ->
         let advice = t(
             "Start the nodes that are down, and check the network. A majority of the nodes must be able to reach each other.",
         );
-        ("bad", t("The cluster is not responding."), vec![advice.to_owned()])
+        HealthSummary {
+            severity: "bad",
+            headline: t("The cluster is not responding."),
+            detail_lines: vec![advice.to_owned()],
+        }
     };
-    let (severity, headline, detail_lines) = status.map_or_else(no_response, summarize_health);
+    let HealthSummary { severity, headline, detail_lines } = status.map_or_else(no_response, summarize_health);
     html! {
         div.head { h1 { (title) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
         p.notice.bad id="stale" role="alert" hidden { (t("This page is out of date: the gateway is not responding.")) }
@@ -278,7 +282,7 @@ fn render_groups(status: &HealthReport) -> Markup {
             thead { tr { th { (t("Group")) } th { (t("Leader")) } th { (t("Voters")) } th.number.wide { (t("Buckets")) } th.number.wide { (t("Objects")) } } }
             tbody { @for group in &status.groups {
                 @let voters = &group.voters;
-                 let leader = group.leader.as_ref().and_then(|leader| status.disk(&leader.disk));
+                 @let leader = group.leader.as_ref().and_then(|leader| status.disk(&leader.disk));
                 @let has_ended = |voter: &ReportedReplica| group.ended.iter().any(|ended| ended.replica == voter.replica);
                 @let up = voters.iter().filter(|voter| status.disk(&voter.disk).is_some_and(|disk| disk.up) && !has_ended(voter)).count();
                 tr {

@@ -151,10 +151,10 @@ fn render_diagram(placement: &ObjectPlacement, status: &HealthReport) -> Markup 
                     text y="20" { (node.address) }
                     text.faint y="37" { (NodeOrDisk::from_disk(disk).name) " · " (node.rack) }
                     @if is_voter(disk) {
-                        (render_cell((left, METADATA_WIDTH_PX), if disk.up { PieceState::Whole } else { PieceState::Unreachable }, t("Metadata"), group.leader.as_ref().is_some_and(|leader| leader.disk == disk.id)))
+                        (render_cell(left, METADATA_WIDTH_PX, if disk.up { PieceState::Whole } else { PieceState::Unreachable }, t("Metadata"), group.leader.as_ref().is_some_and(|leader| leader.disk == disk.id)))
                     }
                     @for (column, chunk) in chunks.iter().enumerate() {
-                        @if let Some(copy) = piece_on(chunk, disk) { (render_cell((x(column), step), copy.state, &piece_label(chunk, &copy), false)) }
+                        @if let Some(copy) = piece_on(chunk, disk) { (render_cell(x(column), step, copy.state, &piece_label(chunk, &copy), false)) }
                     }
                 }
             }
@@ -162,7 +162,7 @@ fn render_diagram(placement: &ObjectPlacement, status: &HealthReport) -> Markup 
     }
 }
 
-fn render_cell((x, width): (usize, usize), state: PieceState, label: &str, is_leader: bool) -> Markup {
+fn render_cell(x: usize, width: usize, state: PieceState, label: &str, is_leader: bool) -> Markup {
     let state = if state == PieceState::Unreadable { PieceState::Corrupt } else { state };
     let (class, sign, name) =
         PIECE_STATE_SYMBOLS.into_iter().find(|(candidate, ..)| *candidate == state).unwrap_or(PIECE_STATE_SYMBOLS[1]);

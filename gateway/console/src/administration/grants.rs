@@ -22,7 +22,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let page = request.call_api(call.with_query("user", user.1)).await;
     let skip: usize = request.query_param("skip").parse().unwrap_or(0);
     let content = html! {
-        (render_list_heading(request, ("grants", t("Grants")), Some(t("New grant")), html! {
+        (render_list_heading(request, "grants", t("Grants"), Some(t("New grant")), html! {
             (text_input(request, t("User"), "user"))
             (text_input(request, t("Bucket"), "bucket"))
             (text_input(request, t("Key, or a prefix followed by *"), "key"))

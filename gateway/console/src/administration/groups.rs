@@ -16,7 +16,7 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
     let response = fetch_iam_page(request, "ListGroups", &[]).await?;
     let groups = list_members(&response, "Groups");
     let content = html! {
-        (render_list_heading(request, ("groups", t("Groups")), may_offer_iam_action(request, "CreateGroup").then_some(t("New group")), html! {
+        (render_list_heading(request, "groups", t("Groups"), may_offer_iam_action(request, "CreateGroup").then_some(t("New group")), html! {
             (text_input(request, t("Name"), "name"))
             button.main { (t("Create group")) }
         }))
@@ -48,7 +48,7 @@ pub(crate) async fn render_group_page(request: &ConsoleRequest) -> Result<Consol
             h2 { (t("Members")) }
             ul.entries { @for user in list_members(&response, "Users") { li {
                 a href=(console_url("user", &[("name", user.child_text("UserName"))])) { (user.child_text("UserName")) }
-                @if may_offer_iam_action(request, "RemoveUserFromGroup") { (super::confirm_withdrawal(t("Remove"), &action_button(&page_url, ("leave", user.child_text("UserName")), t("Remove")))) }
+                @if may_offer_iam_action(request, "RemoveUserFromGroup") { (super::confirm_withdrawal(t("Remove"), &action_button(&page_url, "leave", user.child_text("UserName"), t("Remove")))) }
             } } }
             (next_page_link("group", &[("name", name)], response.child_text("Marker")))
             @if may_offer_iam_action(request, "AddUserToGroup") {
@@ -57,7 +57,7 @@ pub(crate) async fn render_group_page(request: &ConsoleRequest) -> Result<Consol
         }
         (policies)
         @if may_offer_iam_action(request, "DeleteGroup") {
-            (delete_button(&page_url, ("delete", ""), t("Delete this group…"), t("Remove the group's members and policies first.")))
+            (delete_button(&page_url, "delete", "", t("Delete this group…"), t("Remove the group's members and policies first.")))
         }
     };
     Ok(ConsolePage { title: name.to_owned(), content })

@@ -58,9 +58,9 @@ pub(super) async fn render_key_cards(
             }
             ul.entries { @for key in list_members(listing, "AccessKeyMetadata") {
                 @let id = key.child_text("AccessKeyId");
-                 let is_active = key.child_text("Status") == "Active";
+                 @let is_active = key.child_text("Status") == "Active";
                 @let name = decoded_field(key, "Description");
-                 let expiry = key.child_text("Expiration");
+                 @let expiry = key.child_text("Expiration");
                 @let is_expired = !expiry.is_empty() && expiry <= now.as_str();
                 li {
                     span {
@@ -80,13 +80,13 @@ pub(super) async fn render_key_cards(
                             details.confirm {
                                 summary.button.quiet { (t("Deactivate…")) }
                                 p { (t("Programs, logins and links that use this key stop working.")) }
-                                (action_button(page_url, ("key-off", id), t("Deactivate")))
+                                (action_button(page_url, "key-off", id, t("Deactivate")))
                             }
                         }
-                        @else { (action_button(page_url, ("key-on", id), t("Activate"))) }
+                        @else { (action_button(page_url, "key-on", id, t("Activate"))) }
                     }
                     @if may_offer_iam_action(request, "DeleteAccessKey") {
-                        (delete_button(page_url, ("key-delete", id), t("Delete…"), t("Programs, logins and links that use this key stop working.")))
+                        (delete_button(page_url, "key-delete", id, t("Delete…"), t("Programs, logins and links that use this key stop working.")))
                     }
                 }
             } }

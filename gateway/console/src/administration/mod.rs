@@ -124,7 +124,8 @@ fn render_iam_card(
 /// Renders the heading of a list and, if `new_label` is set, the form that creates an item.
 fn render_list_heading(
     request: &ConsoleRequest,
-    (page, title): (&str, &str),
+    page: &str,
+    title: &str,
     new_label: Option<&str>,
     fields: Markup,
 ) -> Markup {
@@ -150,8 +151,8 @@ fn text_input(request: &ConsoleRequest, label: &str, name: &str) -> Markup {
     html! { label { (label) input name=(name) value=(request.form_field(name)) required autocapitalize="none" spellcheck="false" autocomplete="off"; } }
 }
 
-/// Renders a button that posts the fields `do` (the action) and `target` (its target) to a page.
-fn action_button(page: &str, (action, target): (&str, &str), label: &str) -> Markup {
+/// Renders a button that posts the fields `do` (the action) and `what` (its target) to a page.
+fn action_button(page: &str, action: &str, target: &str, label: &str) -> Markup {
     form::post_form(
         page,
         "inline",
@@ -165,7 +166,7 @@ fn confirm_withdrawal(label: &str, form: &Markup) -> Markup {
 }
 
 /// Like [`action_button`], for irreversible actions: asks for confirmation first.
-fn delete_button(page: &str, (action, target): (&str, &str), label: &str, warning: &str) -> Markup {
+fn delete_button(page: &str, action: &str, target: &str, label: &str, warning: &str) -> Markup {
     let fields =
         html! { (form::hidden_input("what", target)) button.bad name="do" value=(action) { (t("Yes, delete it")) } };
     html! { details.confirm { summary.button.quiet { (label) } p { (warning) } (form::post_form(page, "", fields)) } }

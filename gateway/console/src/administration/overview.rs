@@ -111,7 +111,7 @@ fn render_capacity(status: &HealthReport) -> Markup {
         }
         div.machines.capacity { @for disk in disks {
             @let unit = NodeOrDisk::from_disk(disk);
-             let free = disk.capacity.unwrap_or(0).saturating_sub(disk.used.unwrap_or(0));
+             @let free = disk.capacity.unwrap_or(0).saturating_sub(disk.used.unwrap_or(0));
             div.card.machine {
                 div.row { strong { (tf("{size} free", &[("size", &format_size(free))])) } (unit.state_badge()) }
                 (cluster::render_usage_bar(disk))

@@ -18,7 +18,7 @@ pub(super) fn render_traffic_plots() -> Markup {
     let points: Vec<_> = samples.rchunks(samples_per_point).map(TrafficSample::merge).collect();
     let seconds = (points.len().max(POINT_COUNT_BOUNDS.0) * samples_per_point) as u64 * SAMPLE_INTERVAL.as_secs();
     let plot = |title, format_value: fn(f64) -> String, lines: &[PlotLine]| {
-        render_plot((&points, seconds), title, format_value, lines)
+        render_plot(&points, seconds, title, format_value, lines)
     };
     html! {
         h2.part { (t("Traffic")) }
@@ -55,7 +55,8 @@ fn format_decimal(value: f64) -> String {
 
 /// Renders one plot, scaled to its highest value. `points` are ordered newest first.
 fn render_plot(
-    (points, seconds): (&[TrafficSample], u64),
+    points: &[TrafficSample],
+    seconds: u64,
     title: &str,
     format_value: fn(f64) -> String,
     lines: &[PlotLine],

@@ -47,7 +47,7 @@ fn is_built_in(policy: &XmlElement) -> bool {
 pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let response = fetch_iam_page(request, "ListPolicies", &[]).await?;
     let content = html! {
-        (render_list_heading(request, ("policies", t("Policies")), may_offer_iam_action(request, "CreatePolicy").then_some(t("New policy")), html! {
+        (render_list_heading(request, "policies", t("Policies"), may_offer_iam_action(request, "CreatePolicy").then_some(t("New policy")), html! {
             (text_input(request, t("Name"), "name"))
             (render_policy_editor(request, EXAMPLE_POLICY, true))
             button.main { (t("Create policy")) }
@@ -68,7 +68,8 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
 }
 
 pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (arn, arn_param) = (("PolicyArn", request.query_param("arn")), ("arn", request.query_param("arn")));
+    let arn = ("PolicyArn", request.query_param("arn"));
+    let arn_param = ("arn", request.query_param("arn"));
     let page_url = console_url("managed-policy", &[arn_param]);
     let response = request.call_iam("GetPolicy", &[arn]).await?;
     let policy = response.child("Policy").ok_or(Code::InternalError)?;
@@ -95,8 +96,8 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
                 li {
                     span { a href=(console_url("managed-policy", &[arn_param, ("version", id)])) { (id) } " " span.hint { (render_time(version.child_text("CreateDate"))) } }
                     @if id == default_version { span.badge.good { (t("default")) } } @else {
-                        @if may_offer("SetDefaultPolicyVersion") { (action_button(&page_url, ("use", id), t("Set as default"))) }
-                        @if may_offer("DeletePolicyVersion") { (delete_button(&page_url, ("delete-version", id), t("Delete…"), t("The policy document is deleted permanently."))) }
+                        @if may_offer("SetDefaultPolicyVersion") { (action_button(&page_url, "use", id, t("Set as default"))) }
+                        @if may_offer("DeletePolicyVersion") { (delete_button(&page_url, "delete-version", id, t("Delete…"), t("The policy document is deleted permanently."))) }
                     }
                 }
             } } }))
@@ -113,7 +114,7 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
             }))
         }
         @if may_offer("DeletePolicy") {
-            (delete_button(&page_url, ("delete", ""), t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
+            (delete_button(&page_url, "delete", "", t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
         }
     };
     Ok(ConsolePage { title: name.to_owned(), content })

@@ -43,7 +43,7 @@ impl<'a> PolicyCardOwner<'a> {
             html! {
                 ul.entries { @for policy in list_members(response, "AttachedPolicies") { li {
                     a href=(console_url("managed-policy", &[("arn", policy.child_text("PolicyArn"))])) { (policy.child_text("PolicyName")) }
-                    @if may_offer_iam_action(request, &format!("Detach{kind}Policy")) { (confirm_withdrawal(t("Detach"), &action_button(page_url, ("detach", policy.child_text("PolicyArn")), t("Detach")))) }
+                    @if may_offer_iam_action(request, &format!("Detach{kind}Policy")) { (confirm_withdrawal(t("Detach"), &action_button(page_url, "detach", policy.child_text("PolicyArn"), t("Detach")))) }
                 } } }
                 @if may_offer_iam_action(request, &format!("Attach{kind}Policy")) {
                     (form::post_form(page_url, "controls", html! {
@@ -60,7 +60,7 @@ impl<'a> PolicyCardOwner<'a> {
         })
     }
 
-    /// Renders the inline policies. Only the one named by the `render_inline_card` query parameter is shown in full.
+    /// Renders the inline policies. Only the one named by the `inline` query parameter is shown in full.
     async fn render_inline_card(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
         let kind = self.kind;
         let open_name = request.query_param("inline");
@@ -74,7 +74,7 @@ impl<'a> PolicyCardOwner<'a> {
                 ul.entries { @for name in list_members(response, "PolicyNames") { li {
                     a href={ (policy_url(&name.text)) "#inline" } { (name.text) }
                     @if may_offer_iam_action(request, &format!("Delete{kind}Policy")) {
-                        (delete_button(page_url, ("delete-inline", &name.text), t("Delete…"), t("The policy document is deleted permanently.")))
+                        (delete_button(page_url, "delete-inline", &name.text, t("Delete…"), t("The policy document is deleted permanently.")))
                     }
                 } } }
                 @if may_put && open_name.is_empty() {

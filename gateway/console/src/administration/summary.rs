@@ -5,8 +5,15 @@ use cairn_gateway_admin_types::status::{ClusterCondition, Health, HealthReport};
 use crate::formatting::{format_duration, format_size};
 use crate::language::{format_number, t, tf, tn};
 
-/// Returns the severity (a CSS class), the headline, and the detail lines.
-pub(super) fn summarize_health(status: &HealthReport) -> (&'static str, &'static str, Vec<String>) {
+/// The cluster's health in words.
+pub(super) struct HealthSummary {
+    /// A CSS class.
+    pub severity: &'static str,
+    pub headline: &'static str,
+    pub detail_lines: Vec<String>,
+}
+
+pub(super) fn summarize_health(status: &HealthReport) -> HealthSummary {
     let (severity, headline) = match status.condition {
         ClusterCondition::MetadataUnavailable => ("bad", t("Some buckets are currently unavailable.")),
         ClusterCondition::Restoring => ("bad", t("Some objects cannot be read until the restore finishes.")),
@@ -24,7 +31,7 @@ pub(super) fn summarize_health(status: &HealthReport) -> (&'static str, &'static
         ClusterCondition::NeedsAttention => ("fair", t("The cluster works, but needs attention.")),
         ClusterCondition::Good => ("good", t("The cluster is healthy.")),
     };
-    (severity, headline, detail_lines(status))
+    HealthSummary { severity, headline, detail_lines: detail_lines(status) }
 }
 
 fn detail_lines(status: &HealthReport) -> Vec<String> {
@@ -101,7 +108,7 @@ mod tests {
             seconds_left: Some(40),
             ..HealthReport::default()
         };
-        let (severity, headline, lines) = summarize_health(&status);
+        let HealthSummary { severity, headline, detail_lines: lines } = summarize_health(&status);
         assert_eq!(
             format!("{severity}: {headline} {}", lines.join(" ")),
             "bad: One more failure can stop the cluster. Nodes up: 2 of 3. Disks: 2 of 3. Repair: 200 chunks need \

@@ -20,7 +20,7 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
     let response = fetch_iam_page(request, "ListUsers", &[]).await?;
     let users = list_members(&response, "Users");
     let content = html! {
-        (render_list_heading(request, ("users", t("Users")), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
+        (render_list_heading(request, "users", t("Users"), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
             (text_input(request, t("Name"), "name"))
             @if request.gateway.own_buckets_setting() == OwnBucketsSetting::ByDefault {
                 p.hint { (t("A new user can create and use their own buckets. Attach policies to grant further access.")) }
@@ -85,12 +85,12 @@ pub(crate) async fn render_user_page(
         @if let Some(is_disabled) = is_disabled {
             section.card {
                 p { (t("A disabled user cannot make requests with any access key. The user's buckets are kept.")) }
-                @if is_disabled { (action_button(&page_url, ("enable", ""), t("Enable this user"))) }
-                @else { (action_button(&page_url, ("disable", ""), t("Disable this user"))) }
+                @if is_disabled { (action_button(&page_url, "enable", "", t("Enable this user"))) }
+                @else { (action_button(&page_url, "disable", "", t("Disable this user"))) }
             }
         }
         @if may_offer_iam_action(request, "DeleteUser") {
-            (delete_button(&page_url, ("delete", ""), t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
+            (delete_button(&page_url, "delete", "", t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
         }
     };
     Ok(ConsolePage { title: name.to_owned(), content })

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedObject, list_objects};
+use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects};
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::bucket_name::without_view;
@@ -24,6 +24,13 @@ use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 /// The number of objects copied between checks of the time limit. One copy may be 5 GiB, during which the browser gets
 /// no response. This cannot be raised, because the progress page carries the state of only one [`MultipartCopy`].
 const OBJECTS_PER_STEP: usize = 1;
+
+/// The bucket and key of the source or destination of a copy.
+#[derive(Clone, Copy)]
+pub(super) struct ObjectAddress<'a> {
+    pub bucket: &'a str,
+    pub key: &'a str,
+}
 
 /// Shows the confirmation form with the object count. `action` is `copy` or `move`.
 pub(crate) async fn render_copy_form(request: &ConsoleRequest, action: &str) -> Result<ConsolePage, S3Error> {
@@ -79,7 +86,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
     let skip_existing = request.form.has("skip");
     // Only a progress page posts a position.
     if !request.form.has("at") {
-        Box::pin(check_destination(request, &selection, (dest_bucket, &dest_prefix), skip_existing)).await?;
+        Box::pin(check_destination(request, &selection, dest_bucket, &dest_prefix, skip_existing)).await?;
         if action == "move" {
             Box::pin(selection.check_deletable(request, true)).await?;
         }
@@ -106,26 +113,24 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
             after.clear();
         } else {
             let token = std::mem::take(&mut after);
-            let page = list_objects(request, &selection.bucket, name, (&token, OBJECTS_PER_STEP, true)).await?;
+            let page =
+                list_objects(request, &selection.bucket, name, &token, OBJECTS_PER_STEP, ListingDepth::Recursive)
+                    .await?;
             (keys, after) = (page.objects.into_iter().map(|object| object.key).collect(), page.next);
         }
         for key in keys {
             let new_key = format!("{dest_prefix}{}", key.strip_prefix(stem).unwrap_or(&key));
-            check_outside_selection(&selection, &key, (dest_bucket, &new_key))?;
+            check_outside_selection(&selection, &key, dest_bucket, &new_key)?;
             // A folder marker has an empty key at the root of a bucket.
             if !new_key.is_empty() {
-                let result = Box::pin(copy_or_move_object(
-                    request,
-                    (&selection.bucket, &key),
-                    (dest_bucket, &new_key),
-                    action == "move",
-                    &mut upload,
-                ))
-                .await;
+                let source = ObjectAddress { bucket: &selection.bucket, key: &key };
+                let destination = ObjectAddress { bucket: dest_bucket, key: &new_key };
+                let result =
+                    Box::pin(copy_or_move_object(request, source, destination, action == "move", &mut upload)).await;
                 if result.is_err()
                     && let Some(failed) = upload.take()
                 {
-                    Box::pin(failed.abort(request, (dest_bucket, new_key.as_str()))).await;
+                    Box::pin(failed.abort(request, destination)).await;
                 }
                 // The source is missing if an earlier attempt has already moved it.
                 let may_exist = result
@@ -178,13 +183,14 @@ fn skipped_page(selection: &ObjectSelection, action: &str, done_count: u64, skip
 async fn check_destination(
     request: &ConsoleRequest,
     selection: &ObjectSelection,
-    (dest_bucket, dest_prefix): (&str, &str),
+    dest_bucket: &str,
+    dest_prefix: &str,
     skip_existing: bool,
 ) -> Result<(), S3Error> {
     let renamed =
         |key: &String| format!("{dest_prefix}{}", key.strip_prefix(replaced_prefix(selection)).unwrap_or(key));
     for name in selection.prefixes.iter().chain(&selection.keys) {
-        check_outside_selection(selection, name, (dest_bucket, &renamed(name)))?;
+        check_outside_selection(selection, name, dest_bucket, &renamed(name))?;
     }
     if skip_existing {
         return Ok(());
@@ -222,7 +228,8 @@ async fn check_destination(
 fn check_outside_selection(
     selection: &ObjectSelection,
     key: &str,
-    (dest_bucket, new_key): (&str, &str),
+    dest_bucket: &str,
+    new_key: &str,
 ) -> Result<(), S3Error> {
     // A copy inside a selected folder would be listed and copied again.
     let is_inside = new_key == key || selection.prefixes.iter().any(|prefix| new_key.starts_with(prefix));
@@ -243,14 +250,15 @@ fn explain_stopped_copy(error: S3Error, key: &str) -> S3Error {
 /// Copies or moves an object. If `upload` is set afterwards, the object is being copied in parts and more parts remain.
 async fn copy_or_move_object(
     request: &ConsoleRequest,
-    (bucket, key): (&str, &str),
-    destination: (&str, &str),
+    source: ObjectAddress<'_>,
+    destination: ObjectAddress<'_>,
     is_move: bool,
     upload: &mut Option<MultipartCopy>,
 ) -> Result<(), S3Error> {
-    let put = || S3Call::new(Method::PUT, destination.0, destination.1).try_with_header("if-none-match", "*");
+    let ObjectAddress { bucket, key } = source;
+    let put = || S3Call::new(Method::PUT, destination.bucket, destination.key).try_with_header("if-none-match", "*");
     let head = request.call_s3(S3Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
-    if is_move && upload.is_none() && bucket == destination.0 && !head.contains_key("x-amz-version-id") {
+    if is_move && upload.is_none() && bucket == destination.bucket && !head.contains_key("x-amz-version-id") {
         let rename = put()?
             .with_query("renameObject", "")
             .try_with_header("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
@@ -261,7 +269,7 @@ async fn copy_or_move_object(
         }
     }
     if upload.is_none() && content_length(&head) > copy_part_len(request) {
-        *upload = Some(Box::pin(MultipartCopy::begin(request, (bucket, key), destination, &head)).await?);
+        *upload = Some(Box::pin(MultipartCopy::begin(request, source, destination, &head)).await?);
     }
     if let Some(open_upload) = upload.as_mut() {
         if !Box::pin(open_upload.copy_next_part(request, bucket, destination, &head)).await? {
@@ -269,7 +277,7 @@ async fn copy_or_move_object(
         }
         *upload = None;
     } else {
-        request.read_xml(build_copy_call(put()?, (bucket, key, ""), &head)?).await?;
+        request.read_xml(build_copy_call(put()?, source, "", &head)?).await?;
     }
     if is_move {
         let deleted = request
@@ -289,14 +297,20 @@ pub(super) fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
 }
 
 /// Turns a PUT into a CopyObject of the source version whose HeadObject response headers are `head`.
-pub(super) fn build_copy_call(put: S3Call, source: (&str, &str, &str), head: &HeaderMap) -> Result<S3Call, S3Error> {
-    with_copy_source(with_storage_headers(put, head), source, head)
+pub(super) fn build_copy_call(
+    put: S3Call,
+    source: ObjectAddress<'_>,
+    version: &str,
+    head: &HeaderMap,
+) -> Result<S3Call, S3Error> {
+    with_copy_source(with_storage_headers(put, head), source, version, head)
 }
 
 /// Sets the source of a copy or part copy. The source must still have the ETag in `head`.
 pub(super) fn with_copy_source(
     put: S3Call,
-    (bucket, key, version): (&str, &str, &str),
+    ObjectAddress { bucket, key }: ObjectAddress<'_>,
+    version: &str,
     head: &HeaderMap,
 ) -> Result<S3Call, S3Error> {
     let mut source = format!("{}/{}", uri_encode(bucket), uri_encode(key));
@@ -339,13 +353,15 @@ mod tests {
         cluster.send("PUT", "/other", &[], "").await.unwrap();
         cluster.send("PUT", "/bucket/from", &[], "old").await.unwrap();
         let login = ConsoleLogin::log_in_with_key(&cluster.gateway, "AK", "SK").await.unwrap();
-        let identity = (login, cluster.caller.clone(), String::new());
+        let user = crate::LoggedInUser { login, caller: cluster.caller.clone(), origin: String::new() };
         let head = http::Request::new(()).into_parts().0;
         let mut request = ConsoleRequest::new(
             cluster.gateway.clone(),
-            identity,
-            ("id".into(), AuditTrail::default()),
+            user,
+            "id".into(),
+            AuditTrail::default(),
             &head,
+            String::new(),
             Default::default(),
         );
         request.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);

@@ -13,7 +13,7 @@ use cairn_gateway_protocol::xml::XmlDocument;
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 
-use super::copy::{header_text, with_copy_source, with_storage_headers};
+use super::copy::{ObjectAddress, header_text, with_copy_source, with_storage_headers};
 use super::metadata;
 use crate::ConsoleRequest;
 use crate::language::t;
@@ -46,11 +46,11 @@ impl MultipartCopy {
     /// lost.
     pub async fn begin(
         request: &ConsoleRequest,
-        (bucket, key): (&str, &str),
-        destination: (&str, &str),
+        ObjectAddress { bucket, key }: ObjectAddress<'_>,
+        destination: ObjectAddress<'_>,
         head: &HeaderMap,
     ) -> Result<Self, S3Error> {
-        if request.call_s3(S3Call::new(Method::HEAD, destination.0, destination.1)).await.is_ok() {
+        if request.call_s3(S3Call::new(Method::HEAD, destination.bucket, destination.key)).await.is_ok() {
             return Err(Code::PreconditionFailed.into());
         }
         if request.read_xml(S3Call::get(bucket, key).with_query("annotation", "")).await?.child_text("AnnotationCount")
@@ -62,7 +62,7 @@ impl MultipartCopy {
             ));
         }
         let mut create = with_storage_headers(
-            S3Call::new(Method::POST, destination.0, destination.1).with_query("uploads", ""),
+            S3Call::new(Method::POST, destination.bucket, destination.key).with_query("uploads", ""),
             head,
         );
         for (name, text) in metadata::document_to_headers(&metadata::metadata_to_document(head)) {
@@ -79,7 +79,7 @@ impl MultipartCopy {
         // As with CopyObject, an encrypted object stays encrypted, and the bucket's KMS key takes precedence.
         if header_text(head, encryption::SSE_HEADER) == "AES256" {
             let setting = request
-                .read_optional_xml(S3Call::get(destination.0, "").with_query("encryption", ""))
+                .read_optional_xml(S3Call::get(destination.bucket, "").with_query("encryption", ""))
                 .await?
                 .unwrap_or_default();
             let default = setting.child("Rule").and_then(|rule| rule.child("ApplyServerSideEncryptionByDefault"));
@@ -105,7 +105,7 @@ impl MultipartCopy {
         &mut self,
         request: &ConsoleRequest,
         bucket: &str,
-        destination: (&str, &str),
+        destination: ObjectAddress<'_>,
         head: &HeaderMap,
     ) -> Result<bool, S3Error> {
         let first_byte = copy_part_len(request).saturating_mul(self.part_etags.len() as u64);
@@ -117,7 +117,8 @@ impl MultipartCopy {
             .upload_call(Method::PUT, destination)
             .with_query("partNumber", (self.part_etags.len() + 1).to_string());
         let part = part.try_with_header("x-amz-copy-source-range", &format!("bytes={first_byte}-{}", end - 1))?;
-        let copied = request.read_xml(with_copy_source(part, (bucket, self.source_key.as_str(), ""), head)?).await?;
+        let source = ObjectAddress { bucket, key: &self.source_key };
+        let copied = request.read_xml(with_copy_source(part, source, "", head)?).await?;
         self.part_etags.push(copied.child_text("ETag").to_owned());
         if end < content_length(head) {
             return Ok(false);
@@ -137,11 +138,11 @@ impl MultipartCopy {
     }
 
     /// Aborts the upload, ignoring errors: the user should see the error that caused the abort.
-    pub async fn abort(&self, request: &ConsoleRequest, destination: (&str, &str)) {
+    pub async fn abort(&self, request: &ConsoleRequest, destination: ObjectAddress<'_>) {
         let _ = request.read_xml(self.upload_call(Method::DELETE, destination)).await;
     }
 
-    fn upload_call(&self, method: Method, destination: (&str, &str)) -> S3Call {
-        S3Call::new(method, destination.0, destination.1).with_query("uploadId", self.id.as_str())
+    fn upload_call(&self, method: Method, destination: ObjectAddress<'_>) -> S3Call {
+        S3Call::new(method, destination.bucket, destination.key).with_query("uploadId", self.id.as_str())
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersionsPage, list_versions};
+use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::runtime;
 use http::Method;
 use maud::{Markup, html};
 
+use super::copy::ObjectAddress;
 use super::{MAX_PREVIEW_TEXT_LEN, ObjectPageContent, copy, diff, folder_of};
 use crate::form::{self, hidden_input};
 use crate::formatting::{format_size, format_time, render_time};
@@ -28,7 +29,7 @@ pub(super) async fn list_object_versions(
 ) -> Result<ListedVersionsPage, S3Error> {
     // The key itself sorts before all longer keys with that prefix.
     let marker = (if after.is_empty() { "" } else { key }, after);
-    let mut page = list_versions(request, bucket, key, (marker, VERSIONS_PER_PAGE, true)).await?;
+    let mut page = list_versions(request, bucket, key, marker, VERSIONS_PER_PAGE, ListingDepth::Recursive).await?;
     page.versions.retain(|entry| entry.key == key);
     page.next = page.next.filter(|(next, _)| next == key);
     Ok(page)
@@ -103,17 +104,19 @@ pub(super) async fn restore_version(
     key: &str,
     version: &str,
 ) -> Result<(), S3Error> {
-    copy_version(request, S3Call::new(Method::PUT, bucket, key), (bucket, key, version)).await
+    copy_version(request, S3Call::new(Method::PUT, bucket, key), bucket, key, version).await
 }
 
 pub(super) async fn copy_version(
     request: &ConsoleRequest,
     put: S3Call,
-    (bucket, key, version): (&str, &str, &str),
+    bucket: &str,
+    key: &str,
+    version: &str,
 ) -> Result<(), S3Error> {
     let head =
         request.call_s3(S3Call::new(Method::HEAD, bucket, key).with_version(version)).await?.into_parts().0.headers;
-    request.read_xml(copy::build_copy_call(put, (bucket, key, version), &head)?).await.map(drop)
+    request.read_xml(copy::build_copy_call(put, ObjectAddress { bucket, key }, version, &head)?).await.map(drop)
 }
 
 pub(crate) async fn render_compare_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {

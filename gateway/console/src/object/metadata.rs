@@ -6,7 +6,7 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::XmlElement;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::copy;
+use super::copy::{self, ObjectAddress};
 use crate::ConsoleRequest;
 use crate::editor::FieldInput::{ReadOnly, Rows, Text};
 use crate::editor::{self, FormField, insert_at_path, to_indented_xml};
@@ -70,9 +70,9 @@ pub(super) async fn save_metadata(request: &ConsoleRequest, bucket: &str, key: &
     let head = request.call_s3(S3Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
     editor::check_unchanged(request, &to_indented_xml(&metadata_to_document(&head)))?;
     let put = S3Call::new(Method::PUT, bucket, key).try_with_header("x-amz-metadata-directive", "REPLACE")?;
-    let mut put = copy::build_copy_call(put, (bucket, key, ""), &head)?;
+    let mut put = copy::build_copy_call(put, ObjectAddress { bucket, key }, "", &head)?;
     for (name, text) in
-        document_to_headers(&editor::parse_posted_document(METADATA_FIELDS, "Metadata", &request.form)?.0)
+        document_to_headers(&editor::parse_posted_document(METADATA_FIELDS, "Metadata", &request.form)?.document)
     {
         // A value that is not UTF-8 keeps its bytes unless it was edited.
         let unchanged = head.get(&name).filter(|old| decode_header_value(old) == text);

@@ -294,7 +294,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
             editor::check_unchanged(request, &to_indented_xml(&request.read_xml(call(Method::GET)).await?))?;
             request
                 .read_xml(call(Method::PUT).with_document(to_indented_xml(
-                    &editor::parse_posted_document(TAG_FIELDS, "Tagging", &request.form)?.0,
+                    &editor::parse_posted_document(TAG_FIELDS, "Tagging", &request.form)?.document,
                 )))
                 .await?;
             Ok(redirect_with("saved"))

@@ -2,7 +2,7 @@
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersion, list_versions};
+use cairn_gateway_console_calls::listing::{ListedVersion, ListingDepth, list_versions};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 
@@ -40,7 +40,7 @@ async fn list_newest_versions(
     limit: usize,
 ) -> Result<Vec<ListedVersion>, S3Error> {
     // The key itself sorts before all longer keys with that prefix.
-    let mut entries = list_versions(request, bucket, key, (("", ""), limit, true)).await?.versions;
+    let mut entries = list_versions(request, bucket, key, ("", ""), limit, ListingDepth::Recursive).await?.versions;
     entries.retain(|entry| entry.key == key);
     Ok(entries)
 }
@@ -57,7 +57,7 @@ async fn remove_delete_markers(
         // By now, the `null` ID could belong to an object that someone has just written.
         if marker.version == "null" {
             let put = S3Call::new(Method::PUT, bucket, key).try_with_header("if-none-match", "*")?;
-            return copy_version(request, put, (bucket, key, target.version.as_str())).await;
+            return copy_version(request, put, bucket, key, &target.version).await;
         }
         request.read_xml(S3Call::new(Method::DELETE, bucket, key).with_version(&marker.version)).await?;
     }

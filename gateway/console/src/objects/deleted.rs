@@ -4,7 +4,7 @@
 use cairn_gateway_admin_types::history::DeletedKeys;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersionsPage, list_versions};
+use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions};
 use cairn_gateway_protocol::bucket_name::view_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
@@ -106,7 +106,9 @@ async fn list_current_markers(
         request,
         bucket,
         prefix,
-        ((request.query_param("key"), request.query_param("version")), 1_000, false),
+        (request.query_param("key"), request.query_param("version")),
+        1_000,
+        ListingDepth::OneLevel,
     )
     .await?;
     page.versions.retain(|entry| entry.is_current && entry.size.is_none());

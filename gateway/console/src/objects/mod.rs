@@ -4,7 +4,7 @@
 mod deleted;
 mod entries;
 
-use cairn_gateway_console_calls::listing::list_objects;
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
@@ -48,7 +48,9 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let list = if is_deleted {
         Box::pin(deleted::render_deleted_tab(request, bucket, folder, &prefix)).await?
     } else {
-        let listing = list_objects(request, bucket, &prefix, (request.query_param("after"), page_len, false)).await?;
+        let listing =
+            list_objects(request, bucket, &prefix, request.query_param("after"), page_len, ListingDepth::OneLevel)
+                .await?;
         let is_empty = listing.folders.is_empty() && listing.objects.is_empty();
         html! {
             @if is_empty {
@@ -134,7 +136,7 @@ fn render_upload_section(
     }
 }
 
-/// Renders the copy, move and delete buttons for a form that holds a `Selection` and posts to `delete` by default.
+/// Renders the copy, move and delete buttons for a form that holds a selection and posts to `delete` by default.
 /// A view of the past can only be copied from.
 pub(crate) fn selection_buttons(bucket: &str) -> Markup {
     html! {
@@ -151,7 +153,7 @@ pub(crate) fn undelete_button(bucket: &str, key: &str) -> Markup {
     form::post_form(&console_url("object", &[("bucket", bucket), ("key", key)]), "", button)
 }
 
-/// Renders the breadcrumbs and tabs of a bucket's pages. `current_tab` is the current tab.
+/// Renders the breadcrumbs and tabs of a bucket's pages.
 pub(crate) fn render_bucket_tabs(bucket: &str, folder: &str, current_tab: &str) -> Markup {
     if is_history_view(bucket) {
         return render_folder_breadcrumbs(bucket, folder, None);

@@ -90,7 +90,7 @@ async fn confirmation_before_saving(
 ) -> Result<Option<FormOutcome>, S3Error> {
     let is_removal = match XmlSettingForm::find_by_name(name) {
         Ok(setting) => {
-            let (document, is_filled) =
+            let editor::PostedDocument { document, is_filled } =
                 editor::parse_posted_document(setting.fields, setting.root_element, &request.form)?;
             if is_filled && name == "lifecycle" {
                 request.authorize_call(setting.build_call(Method::PUT, bucket, "")).await?;
@@ -272,7 +272,7 @@ impl XmlSettingForm {
         } else if is_lifecycle && request.action_error.is_none() {
             let is_draft = request.form.has("seen");
             let document = if is_draft {
-                editor::parse_posted_document(self.fields, self.root_element, &request.form)?.0
+                editor::parse_posted_document(self.fields, self.root_element, &request.form)?.document
             } else {
                 stored.clone()
             };
@@ -301,7 +301,8 @@ impl XmlSettingForm {
 
     /// Stores the posted configuration, and returns its ID if it has one.
     async fn save(&self, request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
-        let (mut document, is_filled) = editor::parse_posted_document(self.fields, self.root_element, &request.form)?;
+        let editor::PostedDocument { mut document, is_filled } =
+            editor::parse_posted_document(self.fields, self.root_element, &request.form)?;
         let id = document.child_text("Id").to_owned();
         let id = id.as_str();
         if !["", id].contains(&request.query_param("id")) {

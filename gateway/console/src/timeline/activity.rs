@@ -138,7 +138,7 @@ fn render_chart(
                 div {
                     @for bin in &activity.bins {
                         @let count = series.count(bin);
-                         let is_after = chosen_ms.is_some_and(|ms| bin.start_ms >= ms);
+                         @let is_after = chosen_ms.is_some_and(|ms| bin.start_ms >= ms);
                         @if count == 0 { span.after[is_after] {} } @else {
                             @let label = format!("{}, {}", series.label(count), format_time(&format_iso_8601(bin.start_ms)));
                             a.after[is_after] href=(url(series, bin.start_ms)) title=(label) aria-label=(label) {

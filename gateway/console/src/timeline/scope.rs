@@ -2,7 +2,7 @@
 //! never covers `user10/`.
 
 use cairn_gateway_admin_types::history::HistoryRestoreRequest;
-use cairn_gateway_console_calls::listing::list_objects;
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
 use cairn_gateway_protocol::bucket_name::view_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 
@@ -39,8 +39,9 @@ impl RestoreScope {
         let mut is_folder = false;
         let mut is_object = false;
         for bucket in [bucket.to_owned(), view_name(bucket, point)] {
-            is_folder |= !list_objects(request, &bucket, &folder.path, ("", 1, true)).await?.objects.is_empty();
-            is_object |= match list_objects(request, &bucket, &object.path, ("", 1, true)).await {
+            is_folder |=
+                !list_objects(request, &bucket, &folder.path, "", 1, ListingDepth::Recursive).await?.objects.is_empty();
+            is_object |= match list_objects(request, &bucket, &object.path, "", 1, ListingDepth::Recursive).await {
                 // A policy may allow listing only inside the folder.
                 Err(error) if error.code == Code::AccessDenied => false,
                 page => page?.objects.iter().any(|first| first.key == object.path),

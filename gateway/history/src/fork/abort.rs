@@ -18,7 +18,7 @@ use crate::step::{StepDeadline, history_rejection_to_s3};
 pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<AbortForkStep, S3Error> {
     let access = history::authorize_abort_fork(gateway, &request).await?;
     let fork_bucket = access.loaded_bucket();
-    // Without an epoch, an interrupted step has already sealed the bucket.
+    // Without an epoch, an interrupted step has already begun to delete the bucket.
     if fork_bucket.epoch.is_some() {
         // The new settings epoch also stops the copies of a step that is still running.
         let mark_aborted = |fork_bucket: &Bucket| {
@@ -26,7 +26,7 @@ pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<Ab
         };
         Box::pin(access.update_bucket_setting(BucketSetting::Fork, mark_aborted)).await?;
         let state = ForkState::from_bucket(&fork_bucket)?;
-        snapshots::delete_pin(gateway, access.pass(), (fork_bucket.entry.group, state.source), &state.pin).await;
+        snapshots::delete_pin(gateway, access.pass(), fork_bucket.entry.group, state.source, &state.pin).await;
         if !Box::pin(delete_fork_objects(&access)).await? {
             return Ok(AbortForkStep { done: false });
         }

@@ -68,7 +68,7 @@ async fn try_create_fork(
         }
         begin_bucket_deletion(gateway, pass, entry).await;
     }
-    snapshots::delete_pin(gateway, pass, (source_entry.group, source_entry.id), &state.pin).await;
+    snapshots::delete_pin(gateway, pass, source_entry.group, source_entry.id, &state.pin).await;
     prepared.map(drop)
 }
 
@@ -162,7 +162,7 @@ async fn cancel_reservation(gateway: &Gateway, pass: AuthorizedPass, entry: &Dir
         if let Some(state) =
             load_fork_setting(gateway, pass, entry).await?.flatten().and_then(|value| ForkState::decode(&value))
         {
-            snapshots::delete_pin(gateway, pass, (entry.group, state.source), &state.pin).await;
+            snapshots::delete_pin(gateway, pass, entry.group, state.source, &state.pin).await;
         }
         begin_bucket_deletion(gateway, pass, entry).await;
     }

@@ -86,7 +86,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
     })?;
     Box::pin(fork.save_progress(done)).await?;
     if done {
-        snapshots::delete_pin(gateway, pass, (source_entry.group, source_entry.id), &fork.state.pin).await;
+        snapshots::delete_pin(gateway, pass, source_entry.group, source_entry.id, &fork.state.pin).await;
     }
     Ok(ForkStep { bucket: name, copied: fork.copied_keys, bytes: fork.copied_bytes, failures: fork.failures, done })
 }
@@ -114,7 +114,7 @@ impl ForkJob<'_> {
         for attempt in 0..MAX_ATTEMPTS {
             let after = self.state.after.as_deref();
             let DifferencePage { mut entries, next } =
-                diff::fetch_diff_page(self.source, (None, &point), "", after, PAGE_LEN).await?;
+                diff::fetch_diff_page(self.source, None, &point, "", after, PAGE_LEN).await?;
             if attempt > 0 {
                 self.remove_copied_entries(&mut entries).await?;
             }

@@ -19,14 +19,23 @@ use crate::identities::{rename_command, validate_entity_name, validate_entity_pa
 /// The longest description, in characters.
 const MAX_DESCRIPTION_LEN: usize = 1_000;
 
+/// An IAM action on a resource, given as an ARN.
+pub(super) struct RequiredPermission {
+    pub action: String,
+    pub resource: String,
+}
+
 /// Returns a second IAM action and its resource, if the request needs permission for one. Creating an entity
 /// with tags requires permission to tag it, and renaming requires permission on the new ARN too.
 pub(super) fn additional_permission(
     input: &IamCallInput<'_>,
     action: &str,
-) -> Result<Option<(String, String)>, S3Error> {
+) -> Result<Option<RequiredPermission>, S3Error> {
     if matches!(input.target, ActionTarget::New(_)) && !input.list_param("Tags.member.").is_empty() {
-        return Ok(Some((action.replace(":Create", ":Tag"), input.resource_arn()?)));
+        return Ok(Some(RequiredPermission {
+            action: action.replace(":Create", ":Tag"),
+            resource: input.resource_arn()?,
+        }));
     }
     if requested_new_name(input).or(input.optional_param("NewPath")).is_none() {
         return Ok(None);
@@ -34,10 +43,10 @@ pub(super) fn additional_permission(
     let (entity, name) = target_entity(input)?;
     let path =
         validate_entity_path(input.optional_param("NewPath").unwrap_or(&input.entity_details(entity, name).path))?;
-    Ok(Some((
-        action.to_owned(),
-        entity_arn(entity, &path, &validate_entity_name(requested_new_name(input).unwrap_or(name))?),
-    )))
+    Ok(Some(RequiredPermission {
+        action: action.to_owned(),
+        resource: entity_arn(entity, &path, &validate_entity_name(requested_new_name(input).unwrap_or(name))?),
+    }))
 }
 
 /// Returns the condition keys for the tags in the request and the tags on its target.

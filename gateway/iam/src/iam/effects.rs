@@ -23,13 +23,15 @@ pub struct EquivalentIamAction<'a> {
     entity: IamEntityKind,
     /// The entity's name. Empty for a listing of all entities of the kind.
     name: &'a str,
-    /// The entity's new name and new path, each only if a rename changes it.
-    new_name_and_path: (Option<&'a str>, Option<&'a str>),
+    /// The entity's new name, if a rename changes it.
+    new_name: Option<&'a str>,
+    /// The entity's new path, if a rename changes it.
+    new_path: Option<&'a str>,
 }
 
 impl<'a> EquivalentIamAction<'a> {
     pub fn for_entity(action: &'static str, entity: IamEntityKind, name: &'a str) -> Self {
-        Self { action, entity, name, new_name_and_path: (None, None) }
+        Self { action, entity, name, new_name: None, new_path: None }
     }
 
     pub fn for_listing(action: &'static str, entity: IamEntityKind) -> Self {
@@ -73,7 +75,7 @@ impl AuthorizedAdminCall<'_> {
             return Ok(());
         }
         let root = self.table.users.iter().find(|user| user.root).map(|user| user.name.as_str());
-        for &EquivalentIamAction { action, entity, name, new_name_and_path: (new_name, new_path) } in iam_actions {
+        for &EquivalentIamAction { action, entity, name, new_name, new_path } in iam_actions {
             if entity == IamEntityKind::User && Some(name) == root {
                 return Err(S3Error::with(
                     Code::AccessDenied,
@@ -174,10 +176,13 @@ fn equivalent_iam_actions<'a>(table: &'a UserTable, command: &'a RootCommand) ->
         RootCommand::SetInline { holder, .. } => on_holder(["iam:DeleteUserPolicy", "iam:DeleteGroupPolicy"], holder)?,
         RootCommand::Rename { entity, name, new_name, new_path } => {
             let action = if *entity == IamEntityKind::User { "iam:UpdateUser" } else { "iam:UpdateGroup" };
-            let new_name_and_path = (new_name.as_deref(), new_path.as_deref());
             vec![
                 EquivalentIamAction::for_entity(action, *entity, name),
-                EquivalentIamAction { new_name_and_path, ..EquivalentIamAction::for_entity(action, *entity, name) },
+                EquivalentIamAction {
+                    new_name: new_name.as_deref(),
+                    new_path: new_path.as_deref(),
+                    ..EquivalentIamAction::for_entity(action, *entity, name)
+                },
             ]
         }
         _ => return None,

@@ -182,7 +182,7 @@ async fn handle_call_unboxed(
     let input =
         IamCallInput { caller: &request.caller, params: &call.params, target: row.target, table: &empty_table, oidc };
     if let IamHandler::IssueCredentials(grant) = row.handle {
-        sts::issue_credentials(gateway, grant, &call.params, (request, signer), document.open(row.result)).await?;
+        sts::issue_credentials(gateway, grant, &call.params, request, signer, document.open(row.result)).await?;
         document.close();
     } else if row.target == ActionTarget::Caller {
         run_handler(row, &input, &mut document)?;
@@ -204,7 +204,9 @@ async fn handle_call_unboxed(
             let input = IamCallInput { caller: &current_caller, table: &table, ..input };
             let facts = details::tag_condition_facts(&input)?;
             gate::authorize_iam_action(gateway, request, &current_caller, &action, &input.resource_arn()?, &facts)?;
-            if let Some((action, resource)) = details::additional_permission(&input, &action)? {
+            if let Some(details::RequiredPermission { action, resource }) =
+                details::additional_permission(&input, &action)?
+            {
                 gate::authorize_iam_action(gateway, request, &current_caller, &action, &resource, &facts)?;
             }
             let change = run_handler(row, &input, &mut document)?;

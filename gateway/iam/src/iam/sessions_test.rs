@@ -302,7 +302,8 @@ async fn a_role_is_created_updated_and_deleted() {
 #[tokio::test]
 async fn only_trusted_principals_can_assume_a_role_and_get_its_permissions() {
     let fixture = new_fixture().await;
-    let (role, arn) = (("RoleName", "r"), ("RoleArn", "arn:aws:iam::000000000000:role/r"));
+    let role = ("RoleName", "r");
+    let arn = ("RoleArn", "arn:aws:iam::000000000000:role/r");
     let params = [arn, ("RoleSessionName", "work"), ("ExternalId", "x")];
     let assume_role = async |signer: &TestKeyPair| fixture.call_sts(signer, "", "AssumeRole", &params).await.0;
     assert_eq!(assume_role(&fixture.ann).await, 403, "a missing role does not fall back to a session of the caller");

@@ -76,7 +76,8 @@ pub(crate) async fn issue_credentials(
     gateway: &Gateway,
     sts_action: StsAction,
     params: &RequestParams,
-    (request, signer): (&GatewayRequest, Option<&SignerCredentials>),
+    request: &GatewayRequest,
+    signer: Option<&SignerCredentials>,
     document: &mut XmlDocument,
 ) -> Result<(), S3Error> {
     let requested = SessionRequest::from_params(params)?;
@@ -190,7 +191,7 @@ async fn create_caller_session(
         let id = format!("{}:{}", caller.aws_userid(), requested.name.unwrap_or_default());
         write_assumed_role_user(document, &(caller.arn().to_owned(), id));
     }
-    signer::begin_session(signer, gateway, caller, (SessionIdentity::User, requested.policy), seconds).await
+    signer::begin_session(signer, gateway, caller, SessionIdentity::User, requested.policy, seconds).await
 }
 
 /// Creates a session for a federated user, who gets the caller's permissions as far as the session policies allow.
@@ -218,7 +219,7 @@ async fn create_federated_session(
     let seconds = if request.caller.is_root() { seconds.min(HOUR_SECONDS) } else { seconds };
     document.open("FederatedUser").text("FederatedUserId", &id).text("Arn", &arn).close();
     let identity = SessionIdentity::Federated { name: name.to_owned() };
-    Ok(signer::begin_session(signer, gateway, &request.caller, (identity, requested.policy), seconds)
+    Ok(signer::begin_session(signer, gateway, &request.caller, identity, requested.policy, seconds)
         .await?
         .with_tags(requested.tags))
 }
@@ -256,7 +257,7 @@ async fn create_role_session(
     let seconds = requested.duration_seconds(HOUR_SECONDS, max_seconds)?;
     write_assumed_role_user(document, &signer::role_session_arn_and_id(&role.name, role.id, name));
     let identity = SessionIdentity::Role { name: role.name.clone(), id: role.id, session: name.to_owned() };
-    Ok(signer::begin_session(signer, gateway, caller, (identity, requested.policy), seconds).await?.with_tags(tags))
+    Ok(signer::begin_session(signer, gateway, caller, identity, requested.policy, seconds).await?.with_tags(tags))
 }
 
 fn is_valid_name(name: &str, max_len: usize) -> bool {

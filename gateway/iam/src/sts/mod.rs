@@ -20,6 +20,6 @@ mod web_identity;
 
 pub(crate) use self::grant::{StsAction, issue_credentials};
 pub use self::login::ConsoleLogin;
-pub use self::oidc_login::{OIDC_LOGIN_TIMEOUT_SECONDS, OidcLoginAttempt};
+pub use self::oidc_login::{OIDC_LOGIN_TIMEOUT_SECONDS, OidcLoginAttempt, OidcRedirect};
 pub use self::rejection::{record_rejected_credentials, resolve_and_record_signer};
 pub use self::signer::resolve_signer;

@@ -43,6 +43,14 @@ struct TokenResponse {
     id_token: String,
 }
 
+/// What the browser needs to start a login at the identity provider.
+pub struct OidcRedirect {
+    /// The provider's login page.
+    pub url: String,
+    /// The sealed [`OidcLoginAttempt`], which the browser keeps in a cookie.
+    pub sealed_attempt: String,
+}
+
 impl OidcLoginAttempt {
     /// Starts a login. Returns the provider's authorization URL and the encrypted attempt, to be stored in a cookie.
     ///
@@ -53,11 +61,11 @@ impl OidcLoginAttempt {
         gateway: &'a Gateway,
         redirect_uri: String,
         next: &'a str,
-    ) -> BoxFuture<'a, Result<(String, String), S3Error>> {
+    ) -> BoxFuture<'a, Result<OidcRedirect, S3Error>> {
         Box::pin(Self::begin_unboxed(gateway, redirect_uri, next))
     }
 
-    async fn begin_unboxed(gateway: &Gateway, redirect_uri: String, next: &str) -> Result<(String, String), S3Error> {
+    async fn begin_unboxed(gateway: &Gateway, redirect_uri: String, next: &str) -> Result<OidcRedirect, S3Error> {
         let (provider, client_id) = provider_and_client_id(gateway)?;
         let (endpoint, _) = provider.login_endpoints().await.map_err(provider_error)?;
         let [state, nonce, verifier] = rand::rng().random::<[[u8; 32]; 3]>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
@@ -76,7 +84,8 @@ impl OidcLoginAttempt {
         let attempt = Self { state, nonce, verifier, redirect_uri, next: next.to_owned(), expires_ms };
         let plain = postcard::to_stdvec(&attempt).map_err(|error| seal_error(&error))?;
         let sealed = settings.keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| seal_error(&error))?;
-        Ok((format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' }), sealed))
+        let url = format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' });
+        Ok(OidcRedirect { url, sealed_attempt: sealed })
     }
 
     /// Decrypts a login attempt from its cookie. Returns `None` if it is invalid or expired, or if `state`, which the

@@ -45,7 +45,8 @@ pub(super) async fn begin_session(
     signer: &SignerCredentials,
     gateway: &Gateway,
     caller: &CallerIdentity,
-    (identity, policy): (SessionIdentity, Option<String>),
+    identity: SessionIdentity,
+    policy: Option<String>,
     seconds: u64,
 ) -> Result<StsSession, S3Error> {
     let (issuer, key) = match unseal_signer_session(signer, gateway)? {
@@ -158,27 +159,30 @@ pub(super) async fn resolve_session_identity(
     Ok(match &session.acts {
         SessionIdentity::User => Some(issuer_identity.with_session(session_context)),
         SessionIdentity::Federated { name } => {
-            Some(issuer_identity.to_federated_user(federated_arn_and_id(name), session_context))
+            let (arn, federated_id) = federated_arn_and_id(name);
+            Some(issuer_identity.to_federated_user(arn, federated_id, session_context))
         }
         SessionIdentity::Role { name, id, session } => {
             let Some(role) = users.find_role(name).await?.filter(|role| role.id == *id) else { return Ok(None) };
-            let names = role_session_arn_and_id(name, *id, session);
+            let (arn, user_id) = role_session_arn_and_id(name, *id, session);
             let session_context = identity::CallerSession { parent: role.arn(), ..session_context };
             Some(
-                CallerIdentity::new_guest(&*users.root_user().await?, *id, names, role.rights.clone(), session_context)
-                    .with_tags(&role.tags),
+                CallerIdentity::new_guest(
+                    &*users.root_user().await?,
+                    *id,
+                    arn,
+                    user_id,
+                    role.rights.clone(),
+                    session_context,
+                )
+                .with_tags(&role.tags),
             )
         }
         SessionIdentity::Subject { name, policies } => {
             let (rights, _): (IdentityPolicies, _) = users.resolve_named_policies(policies).await?;
             let id = UserId(short_digest(&format!("subject {name}")));
-            Some(CallerIdentity::new_guest(
-                &*users.root_user().await?,
-                id,
-                federated_arn_and_id(name),
-                rights,
-                session_context,
-            ))
+            let (arn, user_id) = federated_arn_and_id(name);
+            Some(CallerIdentity::new_guest(&*users.root_user().await?, id, arn, user_id, rights, session_context))
         }
     })
 }

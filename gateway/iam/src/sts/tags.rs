@@ -14,7 +14,7 @@ use crate::form::{check_tags, list_members, read_tags};
 
 /// The token claim that holds the session tags. It is also the prefix of the claims in the flattened form, which has
 /// one claim per tag.
-pub(super) const CLAIM: &str = "https://aws.amazon.com/tags";
+pub(super) const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
 
 /// Up to 50 tags, whose keys are unique ignoring case. This is part of the token format, which is frozen.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,12 +51,12 @@ impl SessionTags {
     pub fn from_claims(claims: &TokenClaims) -> Option<Self> {
         let mut tags = Vec::new();
         let mut transitive = Vec::new();
-        let nested = match claims.get(CLAIM) {
+        let nested = match claims.get(TAGS_CLAIM) {
             Some(claim) => Some(single_value(claim)?.as_object()?),
             None => None,
         };
         let flat =
-            claims.iter().filter_map(|(name, value)| Some((name.strip_prefix(CLAIM)?.strip_prefix('/')?, value)));
+            claims.iter().filter_map(|(name, value)| Some((name.strip_prefix(TAGS_CLAIM)?.strip_prefix('/')?, value)));
         for (name, value) in nested.into_iter().flatten().map(|(name, value)| (name.as_str(), value)).chain(flat) {
             match name {
                 "transitive_tag_keys" => transitive.extend(as_list(value).iter().map(Value::as_str)),

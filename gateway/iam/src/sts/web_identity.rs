@@ -20,7 +20,7 @@ use cairn_storage_api::meta::record::IamEntityKind;
 use super::grant::{HOUR_SECONDS, SessionRequest, optional_param, write_assumed_role_user};
 use super::session::{SessionIdentity, SessionIssuer, StsSession};
 use super::signer;
-use super::tags::{CLAIM as TAGS_CLAIM, SessionTags};
+use super::tags::{SessionTags, TAGS_CLAIM};
 use crate::form::validation_error;
 
 /// The maximum length of an identity provider's token, in bytes.

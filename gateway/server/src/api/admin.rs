@@ -89,7 +89,7 @@ fn bucket_request(
     if auth.caller.is_anonymous() {
         return Err(Code::AccessDenied.into());
     }
-    authenticate::charge_rate_limit(&incoming.exchange.server, (&auth.caller, &auth.access_key), &incoming.head)?;
+    authenticate::charge_rate_limit(&incoming.exchange.server, &auth.caller, &auth.access_key, &incoming.head)?;
     check_signature_kind(&auth)?;
     let Authentication { caller, signature, payload, .. } = auth;
     Ok(GatewayRequest {
@@ -114,7 +114,7 @@ impl FromRequest<()> for AuthorizedAdmin {
         let auth = incoming.authenticate(&server.signature_rules).await?;
         // Root must be able to administer a gateway whose rate limit it has used up.
         if !auth.caller.is_root() && !auth.caller.is_anonymous() {
-            authenticate::charge_rate_limit(&server, (&auth.caller, &auth.access_key), &incoming.head)?;
+            authenticate::charge_rate_limit(&server, &auth.caller, &auth.access_key, &incoming.head)?;
         }
         let signature_check = check_signature_kind(&auth);
         let Authentication { caller, signer, signature, payload, .. } = auth;

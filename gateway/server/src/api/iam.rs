@@ -98,7 +98,7 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
     let document_len = if signer.is_some() { MAX_FORM_LEN } else { MAX_UNSIGNED_FORM_LEN };
     let mut request = GatewayRequest { document_len, ..unverified.into_request(CallerIdentity::anonymous()) };
     if signer.is_none() {
-        authenticate::charge_rate_limit(server, (&request.caller, ""), &head)?;
+        authenticate::charge_rate_limit(server, &request.caller, "", &head)?;
     }
     let document = match signer {
         _ if !has_body => None,
@@ -117,7 +117,7 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
     if signer.is_some() {
         let auth =
             authenticate::authenticate(gateway, &rules_for_body(form), &mut head, &target, &request.trail).await?;
-        authenticate::charge_rate_limit(server, (&auth.caller, &auth.access_key), &head)?;
+        authenticate::charge_rate_limit(server, &auth.caller, &auth.access_key, &head)?;
         match &auth.payload {
             PayloadEncoding::Sha256(hash) if Sha256::digest(form).as_slice() == hash => {}
             _ => return Err(Code::XAmzContentSHA256Mismatch.into()),
@@ -175,7 +175,7 @@ async fn check_claimed_signer(
 /// Returns the service named in the credential scope, or STS for an unsigned request. An unknown service maps to IAM,
 /// whose signature check then rejects it.
 pub(super) fn requested_api(headers: &HeaderMap) -> &'static QueryApi {
-    match authenticate::credential_scope_part(headers, 1) {
+    match authenticate::credential_service(headers) {
         Some("sts") => &iam::STS,
         _ if !headers.contains_key(header::AUTHORIZATION) => &iam::STS,
         _ => &iam::IAM,

@@ -72,7 +72,7 @@ struct SigningKeys {
 pub(super) fn is_minio_admin_request(target: &RequestTarget, headers: &HeaderMap) -> bool {
     target.bucket == PATH_SEGMENT
         && !target.virtual_host
-        && (authenticate::credential_scope_part(headers, 2) == Some("") || is_metrics_scrape(target, headers))
+        && (authenticate::credential_region(headers) == Some("") || is_metrics_scrape(target, headers))
 }
 
 /// Returns whether a request is for MinIO's metrics. Those take a bearer token, which no S3 client sends.
@@ -92,7 +92,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     }
     let Authentication { caller, access_key, cached_key, signer, signature, payload, .. } =
         incoming.authenticate(&SignatureRules::for_s3("")).await?;
-    authenticate::charge_rate_limit(&exchange.server, (&caller, &access_key), &incoming.head)?;
+    authenticate::charge_rate_limit(&exchange.server, &caller, &access_key, &incoming.head)?;
     // As in IAM, temporary credentials are denied: anything they created would outlive them.
     let cached_key = cached_key.filter(|_| caller.session().is_none()).ok_or(Code::AccessDenied)?;
     let secret_key = Zeroizing::new(cached_key.unseal_secret_key(&gateway.settings().keyring, &access_key)?.to_owned());
@@ -131,7 +131,7 @@ async fn run_call(
         MinioPayload::Plain => document.to_vec(),
         MinioPayload::Encrypted => {
             let secret_key = secret_key.clone();
-            let decrypted = with_derivation_permit((reach, DECRYPT_PERMIT_TIMEOUT), move || {
+            let decrypted = with_derivation_permit(reach, DECRYPT_PERMIT_TIMEOUT, move || {
                 minio_encryption::decrypt_payload(&secret_key, &document)
             })
             .await?;
@@ -139,7 +139,7 @@ async fn run_call(
             decrypted.ok_or_else(|| S3Error::with(Code::XMinioAdminConfigBadJSON, message))?
         }
     };
-    let output = Box::pin(minio::handle_call(gateway, call, (pass, reach), &request, &access_key, &plaintext)).await?;
+    let output = Box::pin(minio::handle_call(gateway, call, pass, reach, &request, &access_key, &plaintext)).await?;
     let (status, body) = match output {
         MinioResponse::EmptyOk => (StatusCode::OK, Vec::new()),
         MinioResponse::NoContent => (StatusCode::NO_CONTENT, Vec::new()),
@@ -148,7 +148,7 @@ async fn run_call(
             let encrypt = move || minio_encryption::encrypt_payload(&secret_key, text.as_bytes());
             (
                 StatusCode::OK,
-                with_derivation_permit((reach, ENCRYPT_PERMIT_TIMEOUT), encrypt).await?.ok_or(Code::InternalError)?,
+                with_derivation_permit(reach, ENCRYPT_PERMIT_TIMEOUT, encrypt).await?.ok_or(Code::InternalError)?,
             )
         }
     };
@@ -162,7 +162,8 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
 /// Runs `derive`, which derives an encryption key, on a blocking thread. Fails with `SlowDown` if no permit is free
 /// within `max_wait`.
 async fn with_derivation_permit<T: Send + 'static>(
-    (reach, max_wait): (AdminReach, Duration),
+    reach: AdminReach,
+    max_wait: Duration,
     derive: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, S3Error> {
     let permit = timeout(max_wait, DERIVATION_PERMITS[usize::from(reach == AdminReach::Own)].acquire()).await;

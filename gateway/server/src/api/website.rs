@@ -50,7 +50,7 @@ async fn method_not_allowed(method: Method) -> S3Error {
 async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequest) -> HandlerResult {
     let operation = if head.method == Method::HEAD { Operation::HeadObject } else { Operation::GetObject };
     exchange.set_operation(operation.as_str());
-    authenticate::charge_rate_limit(&exchange.server, (&CallerIdentity::anonymous(), ""), &head)?;
+    authenticate::charge_rate_limit(&exchange.server, &CallerIdentity::anonymous(), "", &head)?;
     let bucket = gate::load_bucket_for_browser(&exchange.server.gateway, &target.bucket).await?;
     exchange.facts().bucket.clone_from(&target.bucket);
     exchange.facts().cross_origin =

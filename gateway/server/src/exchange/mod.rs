@@ -95,7 +95,8 @@ impl Exchange {
         server: Arc<ServerState>,
         service_level: ServiceLevel,
         path: &str,
-        peer_and_headers: (Option<RemotePeer>, &HeaderMap),
+        peer: Option<RemotePeer>,
+        headers: &HeaderMap,
     ) -> Self {
         let id = RequestId::random();
         let started = Instant::now();
@@ -105,9 +106,9 @@ impl Exchange {
         let (context, trail) = match server.gateway.tracer().is_active() {
             true => (
                 RequestContext::with_tracing(id, started),
-                audit.begin_traced_trail(id.as_str(), peer_and_headers, proxies),
+                audit.begin_traced_trail(id.as_str(), peer, headers, proxies),
             ),
-            false => (RequestContext::new(id), audit.begin_trail(id.as_str(), peer_and_headers, proxies)),
+            false => (RequestContext::new(id), audit.begin_trail(id.as_str(), peer, headers, proxies)),
         };
         let facts = ExchangeFacts {
             trail,

@@ -57,7 +57,8 @@ async fn csrf_token(setup: &ServiceFixture, cookie: &str) -> String {
 #[tokio::test]
 async fn changes_require_the_csrf_token_of_the_same_login() {
     let setup = setup_with(GatewaySettings::default());
-    let (anna, second_login) = (log_in(&setup, "anna").await, log_in(&setup, "anna").await);
+    let anna = log_in(&setup, "anna").await;
+    let second_login = log_in(&setup, "anna").await;
     for wrong in [String::new(), "&csrf=".to_owned(), format!("&csrf={}", csrf_token(&setup, &second_login).await)] {
         let upload = "/upload?bucket=annas&key=k";
         for (method, path) in

@@ -30,7 +30,8 @@ async fn send_request(
 fn setup() -> (FakeCluster, GatewayService) {
     let fake = FakeCluster::default();
     let anna = fake.add_user("anna", false);
-    let (with_rules, _) = (fake.add_bucket("with", anna.id), fake.add_bucket("without", anna.id));
+    let with_rules = fake.add_bucket("with", anna.id);
+    fake.add_bucket("without", anna.id);
     fake.0.lock().set_bucket_setting(with_rules, BucketSetting::Cors, Some(RULES));
     let hooks = ServerHooks::default();
     let service = GatewayService::new(fake.gateway(), hooks);

@@ -75,8 +75,8 @@ impl GatewayService {
         let mut stack = RouteService::clone(&self.stack);
         async move {
             let in_flight = InFlightGuard::new();
-            let peer_and_headers = (request.extensions().get().copied(), request.headers());
-            let exchange = Exchange::begin(state, level, request.uri().path(), peer_and_headers);
+            let peer = request.extensions().get().copied();
+            let exchange = Exchange::begin(state, level, request.uri().path(), peer, request.headers());
             request.extensions_mut().insert(exchange.clone());
             // No layer applies backpressure, so the stack is always ready.
             let response = exchange.context.enter(|| stack.call(request));
@@ -93,7 +93,7 @@ impl GatewayService {
             StatusCode::URI_TOO_LONG => Code::InvalidURI.into(),
             _ => S3Error::with(Code::BadRequest, "An error occurred when parsing the HTTP request."),
         };
-        let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", (Some(peer), &HeaderMap::new()));
+        let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", Some(peer), &HeaderMap::new());
         tracing::debug!(request_id = exchange.id(), %error, "failed to parse HTTP request");
         let message = render::raw_error_response(&error, exchange.id(), &self.state.host_id, header_case);
         let status = exchange.record_and_render_error(error).status().as_u16();

@@ -206,7 +206,7 @@ impl Drop for OutboundBody {
         RECEIVED_BYTES.increment(received);
         SENT_BYTES.increment(sent);
         if let Some(latency) = latency {
-            cairn_gateway_core::traffic::record_request(operation, status, (received, sent), latency);
+            cairn_gateway_core::traffic::record_request(operation, status, received, sent, latency);
         }
         tracing::debug!(
             request_id = exchange.id(),

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use cairn_gateway_admin_types::status::{
-    self as shown, RefusedNode, ReportedDisk, ReportedGroup, ReportedNode, ReportedReplica, StoppedReplica,
+    RefusedNode, ReportedDisk, ReportedDiskState, ReportedGroup, ReportedNode, ReportedReplica, StoppedReplica,
 };
 use cairn_storage_api::cluster::diagnosis::ClusterFacts;
 use cairn_storage_api::cluster::report::DiskWork;
@@ -96,10 +96,10 @@ pub(super) fn describe_disks(
             id: entry.id.to_string(),
             node: entry.node.0,
             state: match entry.state {
-                DiskState::Active => shown::ReportedDiskState::Active,
-                DiskState::Draining => shown::ReportedDiskState::Draining,
-                DiskState::Out => shown::ReportedDiskState::Out,
-                DiskState::Removed => shown::ReportedDiskState::Removed,
+                DiskState::Active => ReportedDiskState::Active,
+                DiskState::Draining => ReportedDiskState::Draining,
+                DiskState::Out => ReportedDiskState::Out,
+                DiskState::Removed => ReportedDiskState::Removed,
             },
             up: observation.is_up(entry.id),
             path: facts.disk_report(entry.id).map(|report| report.path.clone()),

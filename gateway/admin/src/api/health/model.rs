@@ -3,7 +3,9 @@
 //! `health` follows from the problems alone: each comes with the health that it implies, and the worst one counts. So a
 //! cluster is never degraded without a stated cause.
 
-use cairn_gateway_admin_types::status::{self as shown, ClusterCondition, Health, HealthReport, SpaceTotals};
+use cairn_gateway_admin_types::status::{
+    ClusterCondition, Health, HealthReport, ReportedProblem, ReportedTolerance, SpaceTotals,
+};
 use cairn_gateway_core::space::SpaceAnalysis;
 use cairn_storage_api::cluster::diagnosis::{ClusterFacts, ClusterProblem};
 use cairn_storage_api::cluster::space::SpaceByDisk;
@@ -133,7 +135,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         health,
         condition,
         problems: problems
-            .map(|(_, it)| shown::ReportedProblem { kind: it.kind.to_owned(), cause: it.cause, action: it.action })
+            .map(|(_, it)| ReportedProblem { kind: it.kind.to_owned(), cause: it.cause, action: it.action })
             .collect(),
         warnings,
         tolerance: describe_tolerance(achieved),
@@ -227,9 +229,9 @@ fn tolerance_evidence(observation: &ClusterObservation) -> ChunkEvidence {
 
 fn describe_tolerance(
     CurrentTolerance { tolerance, text, shortfall, unknown, .. }: CurrentTolerance,
-) -> shown::ReportedTolerance {
+) -> ReportedTolerance {
     let [disks, nodes, racks] = [tolerance.disks, tolerance.nodes, tolerance.racks].map(|count| count as u64);
-    shown::ReportedTolerance { disks, nodes, racks, unknown: unknown.is_some(), text, shortfall }
+    ReportedTolerance { disks, nodes, racks, unknown: unknown.is_some(), text, shortfall }
 }
 
 /// Replication does not affect `health`, on which restarts of the cluster wait.

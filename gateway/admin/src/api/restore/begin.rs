@@ -102,7 +102,7 @@ async fn create_restore_bucket(
         S3Error::with(Code::InvalidArgument, format!("The backup's master key cannot be unwrapped: {error}."))
     })?;
     // Find every reason to refuse before the name is reserved.
-    initial_settings(&request, (&unsealing_keyring, cluster_keyring), request.id)?;
+    initial_settings(&request, &unsealing_keyring, cluster_keyring, request.id)?;
     let group = choose_group(gateway, pass, request.group)?;
     let reserve = commands::ReserveBucket { name: name.to_owned(), owner, region: request.region.clone(), group };
     let entry = match gateway.submit_to_root(pass, reserve).await? {
@@ -111,7 +111,7 @@ async fn create_restore_bucket(
         Err(rejection) => return Err(restore_rejection_to_s3(rejection)),
     };
     let DirectoryEntry { id, created_ms, .. } = entry;
-    let settings = initial_settings(&request, (&unsealing_keyring, cluster_keyring), id)?;
+    let settings = initial_settings(&request, &unsealing_keyring, cluster_keyring, id)?;
     let bucket = BucketRecord { id, name: name.to_owned(), owner, region: request.region, created_ms, sealed: false };
     gateway
         .client(pass)
@@ -130,7 +130,8 @@ async fn create_restore_bucket(
 /// Returns the first settings of the new bucket `id`.
 fn initial_settings(
     request: &BeginRestoreRequest,
-    (unsealing_keyring, sealing_keyring): (&Keyring, &Keyring),
+    unsealing_keyring: &Keyring,
+    sealing_keyring: &Keyring,
     id: BucketId,
 ) -> Result<Vec<(BucketSetting, Bytes)>, S3Error> {
     let progress = BucketRestoreProgress { source: request.source.clone(), run: 0, after: None };

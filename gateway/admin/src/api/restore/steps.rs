@@ -59,7 +59,7 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
             return Ok(json_response(put_part(&target, &key, upload, part, data).await?));
         }
         BucketRestoreStep::Annotate { key, version, name, record, data } => {
-            put_annotation(&target, (&key, version), &name, *record, data).await?
+            put_annotation(&target, &key, version, &name, *record, data).await?
         }
         BucketRestoreStep::SetModified { key, version, modified_ms } => {
             set_modified_time(&target, &key, version, modified_ms, None).await?
@@ -261,7 +261,8 @@ async fn put_part(
 
 async fn put_annotation(
     target: &RestoringBucket<'_>,
-    (key, version): (&str, VersionId),
+    key: &str,
+    version: VersionId,
     name: &str,
     VersionRecord { size, etag, checksum, attributes, .. }: VersionRecord,
     data: RestoreData,

@@ -183,7 +183,8 @@ pub(super) fn claimed_signer(
 /// `SlowDown`, with a `Retry-After` header.
 pub(super) fn charge_rate_limit(
     server: &ServerState,
-    (caller, access_key): (&Caller, &str),
+    caller: &Caller,
+    access_key: &str,
     head: &request::Parts,
 ) -> Result<(), S3Error> {
     let rate_key = || match caller.is_anonymous().then(|| client_address(server, head)).flatten() {
@@ -206,9 +207,18 @@ pub(super) fn client_address(server: &ServerState, head: &request::Parts) -> Opt
     Some(origin::client_limit_key(server.client_origin(head)?.address))
 }
 
-/// Returns one component of the credential scope in the `Authorization` header, counted from the end: 1 is the service,
-/// 2 the region. The value has not been verified yet.
-pub(super) fn credential_scope_part(headers: &HeaderMap, index_from_end: usize) -> Option<&str> {
+/// Returns the service that the `Authorization` header names. The value has not been verified yet.
+pub(super) fn credential_service(headers: &HeaderMap) -> Option<&str> {
+    credential_scope_part(headers, 1)
+}
+
+/// Returns the region that the `Authorization` header names. The value has not been verified yet.
+pub(super) fn credential_region(headers: &HeaderMap) -> Option<&str> {
+    credential_scope_part(headers, 2)
+}
+
+/// Returns one component of the credential scope in the `Authorization` header, counted from the end.
+fn credential_scope_part(headers: &HeaderMap, index_from_end: usize) -> Option<&str> {
     let credential = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str)?.ok()?;
     let scope = credential.split_once("Credential=")?.1.split([',', ' ']).next()?;
     scope.rsplit('/').nth(index_from_end)

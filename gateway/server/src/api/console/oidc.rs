@@ -36,10 +36,10 @@ pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, b
     let next = Some(url_after_login(&form)).filter(|next| next.len() <= MAX_RETURN_URL_LEN).unwrap_or(CONSOLE_ROOT);
     let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let result = OidcLoginAttempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
-    let (url, sealed) = result.map_err(explain_login_error)?;
+    let redirect = result.map_err(explain_login_error)?;
     OIDC_ATTEMPT_COOKIE.set_on(
-        console::redirect_page(&url)?,
-        &sealed,
+        console::redirect_page(&redirect.url)?,
+        &redirect.sealed_attempt,
         OIDC_LOGIN_TIMEOUT_SECONDS,
         browser_uses_tls(server, head),
     )

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
 use cairn_gateway_console::language::t;
-use cairn_gateway_console::{self as console, ConsoleRequest};
+use cairn_gateway_console::{self as console, ConsoleRequest, LoggedInUser};
 use cairn_gateway_core::audit::AuditTrail;
 use cairn_gateway_core::identity::{Caller, CallerIdentity};
 use cairn_gateway_core::request::HandlerResult;
@@ -63,13 +63,23 @@ async fn authenticate_browser(
 ) -> Result<Option<ConsoleRequest>, S3Error> {
     let server = &exchange.server;
     let trail = exchange.trail();
-    let Some((login, caller, access_key)) = find_valid_login(server, head, &trail).await? else { return Ok(None) };
+    let Some(ValidLogin { login, caller, access_key }) = find_valid_login(server, head, &trail).await? else {
+        return Ok(None);
+    };
     trail.record_access_key(&access_key);
     trail.record_caller(&caller);
-    authenticate::charge_rate_limit(server, (&caller, &access_key), head)?;
-    let page = (super::console_path(target).unwrap_or_default().to_owned(), target.query.clone());
-    let user = (login, caller, s3_origin(server, head));
-    let mut request = ConsoleRequest::new(server.gateway.clone(), user, (exchange.id().into(), trail), head, page);
+    authenticate::charge_rate_limit(server, &caller, &access_key, head)?;
+    let path = super::console_path(target).unwrap_or_default().to_owned();
+    let user = LoggedInUser { login, caller, origin: s3_origin(server, head) };
+    let mut request = ConsoleRequest::new(
+        server.gateway.clone(),
+        user,
+        exchange.id().into(),
+        trail,
+        head,
+        path,
+        target.query.clone(),
+    );
     if !is_read(&head.method) {
         check_csrf_token(&mut request, head, body).await?;
     }
@@ -80,7 +90,7 @@ fn login_page(IncomingRequest { exchange, head, target, .. }: &IncomingRequest) 
     if !is_read(&head.method) {
         return Err(S3Error::with(Code::AccessDenied, t("You are not logged in any more.")));
     }
-    authenticate::charge_rate_limit(&exchange.server, (&CallerIdentity::anonymous(), ""), head)?;
+    authenticate::charge_rate_limit(&exchange.server, &CallerIdentity::anonymous(), "", head)?;
     let next = head.uri.path_and_query().map_or("", |next| next.as_str());
     let mut page = console::render_login_page(next, exchange.server.gateway.settings().oidc.as_ref(), None);
     // Opening the console's start page without being logged in is not an error.
@@ -89,19 +99,25 @@ fn login_page(IncomingRequest { exchange, head, target, .. }: &IncomingRequest) 
     Ok(page)
 }
 
-/// Returns the request's valid login, if any, with its caller and access key. Without one, records a
-/// login whose access key is disabled or has expired.
+/// A login that is still valid, with the caller and the access key that it stands for.
+struct ValidLogin {
+    login: ConsoleLogin,
+    caller: Caller,
+    access_key: String,
+}
+
+/// Returns the request's valid login, if any. Without one, records a login whose access key is disabled or has expired.
 async fn find_valid_login(
     server: &ServerState,
     head: &request::Parts,
     trail: &AuditTrail,
-) -> Result<Option<(ConsoleLogin, Caller, String)>, S3Error> {
+) -> Result<Option<ValidLogin>, S3Error> {
     let keyring = &server.gateway.settings().keyring;
     let mut ended_login = None;
     for sealed in sealed_logins(server, head) {
         let Some(login) = ConsoleLogin::unseal(keyring, &sealed) else { continue };
         match login.resolve_caller(&server.gateway).await? {
-            Some((caller, access_key)) => return Ok(Some((login, caller, access_key))),
+            Some((caller, access_key)) => return Ok(Some(ValidLogin { login, caller, access_key })),
             None => ended_login = Some(login),
         }
     }

@@ -23,7 +23,7 @@ const REPLICATION_REFUSAL: &str =
 /// Returns whether a request comes from a client that does not know the region yet.
 pub(super) fn is_region_discovery(route: &OperationSpec, headers: &HeaderMap) -> bool {
     matches!(route.operation, Operation::GetBucketLocation | Operation::ListBuckets)
-        && authenticate::credential_scope_part(headers, 2) == Some(DISCOVERY_REGION)
+        && authenticate::credential_region(headers) == Some(DISCOVERY_REGION)
 }
 
 /// Reports the required region in the response to a discovery. Cairn's own commands learn it from ListBuckets.

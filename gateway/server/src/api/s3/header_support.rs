@@ -6,7 +6,7 @@
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
-use cairn_gateway_protocol::table::{HeaderFamily as P, OperationSpec};
+use cairn_gateway_protocol::table::{HeaderFamily, OperationSpec};
 use cairn_gateway_protocol::{checksum, lineage, replica};
 use http::HeaderMap;
 
@@ -117,7 +117,9 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
             continue;
         }
         match name {
-            "x-amz-acl" if spec.promises.contains(&P::OwnersAcl) && !OWNER_ONLY_ACLS.contains(&value.as_bytes()) => {
+            "x-amz-acl"
+                if spec.promises.contains(&HeaderFamily::OwnersAcl) && !OWNER_ONLY_ACLS.contains(&value.as_bytes()) =>
+            {
                 return Err(not_implemented(name));
             }
             lineage::SNOWBALL_HEADER
@@ -128,7 +130,7 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
             "x-amz-storage-class" => storage_class::validate_header(value)?,
             "x-amz-bucket-namespace" if value.as_bytes() != b"global" => return Err(not_implemented(name)),
             // An empty tag set is the same as no tags.
-            "x-amz-tagging" if !value.is_empty() && !spec.promises.contains(&P::Tags) => {
+            "x-amz-tagging" if !value.is_empty() && !spec.promises.contains(&HeaderFamily::Tags) => {
                 return Err(not_implemented(name));
             }
             _ if UNIMPLEMENTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
@@ -154,14 +156,14 @@ fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
             !matches!(operation, O::CopyObject | O::UploadPartCopy | O::CreateMultipartUpload)
         }
         "x-amz-copy-source" => !matches!(operation, O::PostObject | O::RenameObject),
-        "if-match" | "if-none-match" => is_read_only || supports(P::ETag),
-        "if-unmodified-since" => is_read_only || supports(P::Rename),
-        "x-amz-object-if-match" => supports(P::ObjectETag),
-        "x-amz-client-token" => supports(P::Rename),
-        "x-amz-write-offset-bytes" => supports(P::Append),
-        "x-amz-acl" => supports(P::Acl) || supports(P::OwnersAcl),
-        "x-amz-copy-source-range" => supports(P::SourceRange),
-        "x-amz-mp-object-size" => supports(P::ObjectSize),
+        "if-match" | "if-none-match" => is_read_only || supports(HeaderFamily::ETag),
+        "if-unmodified-since" => is_read_only || supports(HeaderFamily::Rename),
+        "x-amz-object-if-match" => supports(HeaderFamily::ObjectETag),
+        "x-amz-client-token" => supports(HeaderFamily::Rename),
+        "x-amz-write-offset-bytes" => supports(HeaderFamily::Append),
+        "x-amz-acl" => supports(HeaderFamily::Acl) || supports(HeaderFamily::OwnersAcl),
+        "x-amz-copy-source-range" => supports(HeaderFamily::SourceRange),
+        "x-amz-mp-object-size" => supports(HeaderFamily::ObjectSize),
         // MinIO's header for reading inside a ZIP file.
         "x-minio-extract" => false,
         lineage::IMPORT_MODIFIED_HEADER => {
@@ -173,13 +175,17 @@ fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
                 && (name == replica::REPLICA_OF_HEADER || name == replica::REPLICA_MODIFIED_HEADER)
         }
-        _ if name.starts_with("x-amz-rename-source") => supports(P::Rename),
-        _ if name.starts_with("x-amz-grant-") => supports(P::Acl),
-        _ if name.starts_with("x-amz-object-lock-") => supports(P::Lock),
-        _ if name.starts_with(SOURCE_SSE_C_PREFIX) || name.starts_with("x-amz-copy-source-if-") => supports(P::Source),
-        _ if name.starts_with(SSE_C_PREFIX) => supports(P::Encryption) || supports(P::CustomerKey),
-        _ if name.starts_with(SSE_PREFIX) => supports(P::Encryption),
-        _ if name.starts_with("x-amz-if-match-") => supports(P::SizeAndTime),
+        _ if name.starts_with("x-amz-rename-source") => supports(HeaderFamily::Rename),
+        _ if name.starts_with("x-amz-grant-") => supports(HeaderFamily::Acl),
+        _ if name.starts_with("x-amz-object-lock-") => supports(HeaderFamily::Lock),
+        _ if name.starts_with(SOURCE_SSE_C_PREFIX) || name.starts_with("x-amz-copy-source-if-") => {
+            supports(HeaderFamily::Source)
+        }
+        _ if name.starts_with(SSE_C_PREFIX) => {
+            supports(HeaderFamily::Encryption) || supports(HeaderFamily::CustomerKey)
+        }
+        _ if name.starts_with(SSE_PREFIX) => supports(HeaderFamily::Encryption),
+        _ if name.starts_with("x-amz-if-match-") => supports(HeaderFamily::SizeAndTime),
         _ => true,
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     exchange.set_resource(&target.bucket, &target.key);
     if cors::is_preflight(gateway, head, target) {
         exchange.set_operation("Preflight");
-        authenticate::charge_rate_limit(server, (&CallerIdentity::anonymous(), ""), head)?;
+        authenticate::charge_rate_limit(server, &CallerIdentity::anonymous(), "", head)?;
         return Box::pin(cors::handle_preflight(gateway, head, target)).await;
     }
     let cross_origin = CrossOriginRequest::from_request(head, target).map(Box::new);
@@ -73,7 +73,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
         // All certificates of a user share one rate limit. No access key contains a space, so this cannot collide.
         auth.access_key = format!("certificate {}", auth.caller.id);
     }
-    authenticate::charge_rate_limit(server, (&auth.caller, &auth.access_key), head)?;
+    authenticate::charge_rate_limit(server, &auth.caller, &auth.access_key, head)?;
 
     // Route again if authentication added headers from a presigned query, such as the copy source.
     let route = route.filter(|_| head.headers.len() == header_count);

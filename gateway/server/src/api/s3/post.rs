@@ -56,8 +56,8 @@ pub(super) async fn handle(
     let (file_start, bytes_read) = bytes_read.await.map_err(|_| Code::RequestTimeout)??;
     let fields = FormFields::new(file_start.fields, &target.bucket, &file_start.file_name)?;
     let key = fields.object_key()?.to_owned();
-    let (caller, access_key, signature) = authenticate_form(server, &fields, &trail).await?;
-    charge_rate_limit(server, (&caller, &access_key), &head)?;
+    let FormAuthentication { caller, access_key, signature } = authenticate_form(server, &fields, &trail).await?;
+    charge_rate_limit(server, &caller, &access_key, &head)?;
     let lengths = match fields.get("policy") {
         Some(policy) => conditions::check_post_policy(policy, &fields, now_ms())?,
         None => 0..=u64::MAX,
@@ -102,19 +102,32 @@ async fn read_fields(body: &mut Body, delimiter: &[u8]) -> Result<(FormFileStart
     }
 }
 
+/// The signer of a form. An anonymous form has an empty access key and no signature.
+struct FormAuthentication {
+    caller: Caller,
+    access_key: String,
+    signature: Option<SignatureFacts>,
+}
+
 /// Verifies the policy's signature and returns the caller and access key. A form without a policy is anonymous.
 async fn authenticate_form(
     server: &ServerState,
     fields: &FormFields,
     trail: &AuditTrail,
-) -> Result<(Caller, String, Option<SignatureFacts>), S3Error> {
+) -> Result<FormAuthentication, S3Error> {
     let signed =
         SignedForm::parse(|name| fields.get(name), &server.signature_rules).map_err(|error_kind| match error_kind {
             FormSignatureError::Missing(name) => missing_field_error(name),
             FormSignatureError::Wrong(error) => error.into(),
         })?;
     let (signed, policy) = match (signed, fields.get("policy")) {
-        (None, None) => return Ok((CallerIdentity::anonymous(), String::new(), None)),
+        (None, None) => {
+            return Ok(FormAuthentication {
+                caller: CallerIdentity::anonymous(),
+                access_key: String::new(),
+                signature: None,
+            });
+        }
         (Some(signed), Some(policy)) => (signed, policy),
         (Some(_), None) => return Err(missing_field_error("policy")),
         (None, Some(_)) => return Err(missing_field_error("X-Amz-Signature")),
@@ -127,7 +140,7 @@ async fn authenticate_form(
     let signed_ms = signed.signed_ms();
     let version = if signed_ms.is_some() { "AWS4-HMAC-SHA256" } else { "AWS" };
     let facts = SignatureFacts { kind: "POST", version, signed_ms, content: SignedPayloadKind::Unsigned };
-    Ok((cached_key.caller.clone(), signed.access_key, Some(facts)))
+    Ok(FormAuthentication { caller: cached_key.caller.clone(), access_key: signed.access_key, signature: Some(facts) })
 }
 
 /// The location of a successfully uploaded object.

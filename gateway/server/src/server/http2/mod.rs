@@ -52,7 +52,7 @@ const WINDOWS_PER_BUDGET: usize = 1024;
 /// Further ones get `REFUSED_STREAM`.
 const MAX_OVERFLOW_STREAMS: usize = 8;
 
-/// The connection is closed once the streams reset before their response outnumber the answered streams by more than
+/// The connection is closed once the streams reset before their response outnumber those with a response by more than
 /// this. Defends against the "rapid reset" attack.
 const MAX_RESETS: u32 = 2 * MAX_STREAMS;
 
