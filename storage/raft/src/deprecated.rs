@@ -51,9 +51,9 @@ impl DiskDb {
         self.watch_failure()
     }
 
-    #[deprecated(note = "renamed to `mark_failed`")]
+    #[deprecated(note = "use `mark_failed`, or `mark_failed_with_kind` for an error of RocksDB")]
     pub fn fail(&self, reason: &str) {
-        self.mark_failed(reason);
+        self.fail_with_kind(DatabaseErrorKind::from_wrapped_status(reason), reason);
     }
 
     #[deprecated(note = "renamed to `is_compaction_enabled`")]
