@@ -34,7 +34,7 @@ fn object_offset(log: &[u8], key: u64) -> usize {
     find(&bytes[..16]).or_else(|| find(&bytes[OBJECT_LEN - 16..])).expect("the object is in the log")
 }
 
-/// Checks that the server refuses to start and names the way out, then takes that way. Returns what `assert_needs_recovery_and_run` printed.
+/// Checks that the server refuses to start and names the way out, then takes that way. Returns what `cairn recover` printed.
 async fn assert_needs_recovery_and_run(server: &mut TestServer) -> String {
     let Err(exit) = server.try_restart().await else {
         let missing = count_unreadable(&server.s3(), 0..OBJECTS, OBJECT_LEN).await;

@@ -51,7 +51,7 @@ struct NodeUptime {
     seconds: u64,
 }
 
-/// Handles `server_info`.
+/// Handles `info`.
 pub(super) async fn server_info(gateway: &Gateway, pass: AuthorizedPass) -> Result<Value, S3Error> {
     let client = gateway.client(pass);
     let (status, version_counts, file_systems) =

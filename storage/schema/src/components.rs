@@ -20,12 +20,12 @@ pub fn parse_bucket_id(raw: &[u8]) -> Option<BucketId> {
     Some(BucketId(u64::from_be_bytes(raw.get(KEY_PREFIX_LEN + 1..)?.try_into().ok()?)))
 }
 
-/// Extracts the bucket id from a database key of the `BucketSetting` table.
+/// Extracts the bucket id from a database key of the `Setting` table.
 pub fn parse_setting_bucket(raw: &[u8]) -> Option<BucketId> {
     Some(BucketId(u64::from_be_bytes(raw.get(KEY_PREFIX_LEN + 1..)?.first_chunk().copied()?)))
 }
 
-/// Extracts the kind of setting from a database key of the `BucketSetting` table.
+/// Extracts the kind of setting from a database key of the `Setting` table.
 pub fn parse_setting_kind(raw: &[u8]) -> Option<BucketSetting> {
     match raw.get(KEY_PREFIX_LEN + 1 + 8..)? {
         [tag] => BucketSetting::from_tag(*tag),

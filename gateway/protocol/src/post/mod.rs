@@ -71,7 +71,7 @@ impl FormFields {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Returns the object key from the `object_key` field.
+    /// Returns the object key from the `key` field.
     ///
     /// # Errors
     /// `InvalidArgument` for a missing or empty key, or `KeyTooLongError`.

@@ -41,7 +41,7 @@ const STORAGE_CLASSES: &[&str] = &[
     "GLACIER_IR",
 ];
 
-/// The names in [`ReplicationRule::extras`], which are stored. Each is the path of an element below `ReplicationRule`.
+/// The names in [`ReplicationRule::extras`], which are stored. Each is the path of an element below `Rule`.
 const ACCOUNT_ID: &str = "Destination/Account";
 const OWNER: &str = "Destination/AccessControlTranslation/Owner";
 const TIME_STATUS: &str = "Destination/ReplicationTime/Status";

@@ -136,7 +136,7 @@ impl XmlDocument {
         self
     }
 
-    /// Writes `<name>word</name>` without escaping. `static_text` must be a trusted constant, such as a storage class.
+    /// Writes `<name>word</name>` without escaping. `word` must be a trusted constant, such as a storage class.
     #[inline(always)]
     pub fn static_text(&mut self, name: &'static str, word: &'static str) -> &mut Self {
         debug_assert!(is_plain(word));
@@ -235,7 +235,7 @@ impl XmlDocument {
     }
 }
 
-/// Builds S3's XML error document for `error_document`.
+/// Builds S3's XML error document for `error`.
 pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> XmlDocument {
     let mut document = XmlDocument::without_namespace("Error");
     document.text("Code", error.code.as_str()).text("Message", error.message());

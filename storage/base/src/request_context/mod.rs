@@ -153,7 +153,7 @@ impl PhaseTimer {
         Self::for_current_request(phase, None)
     }
 
-    /// Starts timing the current request's read or write of a chunk on `start_disk_call`.
+    /// Starts timing the current request's read or write of a chunk on `disk`.
     pub fn start_disk_call(disk: DiskId) -> Self {
         Self::for_current_request(WaitPhase::Chunks, Some(disk))
     }

@@ -23,7 +23,7 @@ fn group_time(rig: &GroupRig) -> UnixMillis {
     rig.store.in_memory.lock().state.time_ms
 }
 
-/// Applies one command, issued with a correct clock, through a leader whose clock shows `run_with_leader_time`.
+/// Applies one command, issued with a correct clock, through a leader whose clock shows `stamped`.
 fn run_with_leader_time(
     rig: &mut GroupRig,
     stamped: UnixMillis,

@@ -58,7 +58,7 @@ pub(super) async fn accept_connections(endpoint: Endpoint, state: AcceptState) {
     let mut connections = JoinSet::new();
     let mut unauthenticated = VecDeque::new();
     while let Some(Some(incoming)) = stop.run_until_cancelled(endpoint.accept()).await {
-        // Yield explicitly: under a flood, `accept_connections` is always ready.
+        // Yield explicitly: under a flood, `accept` is always ready.
         tokio::task::consume_budget().await;
         while connections.try_join_next().is_some() {}
         // Source addresses can be spoofed, so keep no state until a Retry has validated one (RFC 9000, section 8.1.2).

@@ -562,7 +562,7 @@ pub enum CommandOutcome {
         at_ms: UnixMillis,
         version: u32,
     },
-    /// `QuotaShare`: this group's updated share of the user's quota, or `None` if the user has no quota.
+    /// `Share`: this group's updated share of the user's quota, or `None` if the user has no quota.
     Share(Option<Box<QuotaShare>>),
     History(Box<HistoryOutcome>),
     /// The key already has this replica or a later version, so its current state is unchanged. Holds the version of this

@@ -395,7 +395,7 @@ impl LocalDisk {
             .unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
     }
 
-    /// Looks up each chunk in the index, and maps its copy with `look_up_copies`. A chunk without a copy yields `None`.
+    /// Looks up each chunk in the index, and maps its copy with `describe`. A chunk without a copy yields `None`.
     async fn look_up_copies<T: Send + 'static>(
         &self,
         ids: Vec<ChunkId>,
