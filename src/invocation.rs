@@ -14,7 +14,7 @@ this is Cairn, which supports `mc ready local` and no other mc command. Create b
 and policies with CAIRN_APPLY, or run MinIO's mc in another container";
 
 /// Returns whether this process was invoked as `minio`.
-pub fn is_minio() -> bool {
+pub fn is_invoked_as_minio() -> bool {
     minio_arguments(&std::env::args_os().collect::<Vec<_>>()).is_some()
 }
 

@@ -47,13 +47,13 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
-    image::own_server::discover();
-    cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::profile_keys);
+    image::own_server::register_running_server();
+    cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::load_profile_keys);
     let status = run(help::parse_arguments()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
         1
     });
-    shutdown::exit(status)
+    shutdown::flush_and_exit(status)
 }
 
 /// Runs the command and returns its exit status.
@@ -117,9 +117,9 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         CliCommand::Export(arguments) => box_command(declare::run_export(*arguments)),
         CliCommand::Fault(command) => box_command(fault::run(command)),
         // Exit immediately, because a thread may be blocked on standard input.
-        CliCommand::Client(command) => shutdown::exit(cairn_cli_client::run(runtime, *command)),
-        CliCommand::Completions { shell } => shutdown::exit(manual::print_completions(shell)),
-        CliCommand::Man { directory } => shutdown::exit(manual::write_man_pages(&directory)),
+        CliCommand::Client(command) => shutdown::flush_and_exit(cairn_cli_client::run(runtime, *command)),
+        CliCommand::Completions { shell } => shutdown::flush_and_exit(manual::print_completions(shell)),
+        CliCommand::Man { directory } => shutdown::flush_and_exit(manual::write_man_pages(&directory)),
         CliCommand::Status { endpoint } => box_command(async move { cluster::show_status(&endpoint).await }),
         CliCommand::Node(member) => box_command(cluster::run_member_command("nodes", member)),
         CliCommand::Disk(member) => box_command(cluster::run_member_command("disks", member)),
@@ -197,7 +197,7 @@ fn load_server_settings(mut server: ServerArgs, role: ProcessKind) -> Result<Pro
     }
     let mut settings = load_settings_and_log(server.settings, server.config, role, &handled_variables)?;
     settings.startup.quiet = server.quiet || server.json;
-    settings.compatibility.invoked_as_minio = invocation::is_minio();
+    settings.compatibility.invoked_as_minio = invocation::is_invoked_as_minio();
     Ok(settings)
 }
 

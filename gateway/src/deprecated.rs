@@ -65,8 +65,8 @@ pub mod data {
         #[deprecated(note = "renamed to `xml_element_name`")]
         pub use crate::data::checksum::xml_element_name as element;
 
-        #[deprecated(note = "renamed to `encode_checksum`")]
-        pub use crate::data::checksum::encode_checksum as encode;
+        #[deprecated(note = "renamed to `format_checksum_base64`")]
+        pub use crate::data::checksum::format_checksum_base64 as encode;
 
         #[deprecated(note = "renamed to `algorithm_from_element`")]
         pub use crate::data::checksum::algorithm_from_element as from_element;
@@ -245,11 +245,17 @@ pub mod ops {
 
         pub mod create_bucket {
             pub mod bucket_name {
-                #[deprecated(note = "renamed to `view_name`")]
-                pub use crate::ops::bucket::create_bucket::bucket_name::view_name as of_view;
+                #[deprecated(note = "renamed to `history_view_name`")]
+                pub use crate::ops::bucket::create_bucket::bucket_name::history_view_name as of_view;
 
                 #[deprecated(note = "renamed to `parse_history_point`")]
                 pub use crate::ops::bucket::create_bucket::bucket_name::parse_history_point as parse_point;
+
+                #[deprecated(note = "renamed to `parse_history_view_name`")]
+                pub use crate::ops::bucket::create_bucket::bucket_name::parse_history_view_name as parse_view;
+
+                #[deprecated(note = "renamed to `strip_view_suffix`")]
+                pub use crate::ops::bucket::create_bucket::bucket_name::strip_view_suffix as without_view;
             }
         }
 
@@ -282,16 +288,16 @@ pub mod ops {
         }
 
         pub mod token {
-            #[deprecated(note = "renamed to `decode_token`")]
-            pub use crate::ops::bucket::token::decode_token as decode;
+            #[deprecated(note = "renamed to `decode_continuation_token`")]
+            pub use crate::ops::bucket::token::decode_continuation_token as decode;
 
-            #[deprecated(note = "renamed to `encode_token`")]
-            pub use crate::ops::bucket::token::encode_token as encode;
+            #[deprecated(note = "renamed to `encode_continuation_token`")]
+            pub use crate::ops::bucket::token::encode_continuation_token as encode;
         }
 
         pub mod unsupported {
-            #[deprecated(note = "renamed to `empty_configuration`")]
-            pub use crate::ops::bucket::unsupported::empty_configuration as empty;
+            #[deprecated(note = "renamed to `serve_empty_configuration`")]
+            pub use crate::ops::bucket::unsupported::serve_empty_configuration as empty;
 
             #[deprecated(note = "renamed to `empty_configuration_list`")]
             pub use crate::ops::bucket::unsupported::empty_configuration_list as empty_list;
@@ -304,6 +310,9 @@ pub mod ops {
 
             #[deprecated(note = "renamed to `put_request_payment`")]
             pub use crate::ops::bucket::unsupported::put_request_payment as put_payer;
+
+            #[deprecated(note = "renamed to `accept_suspended_acceleration`")]
+            pub use crate::ops::bucket::unsupported::accept_suspended_acceleration as put_acceleration;
         }
     }
 
@@ -479,11 +488,11 @@ pub mod sse {
     #[deprecated(note = "renamed to `is_encryption_requested`")]
     pub use crate::sse::is_encryption_requested as is_asked_for;
 
-    #[deprecated(note = "renamed to `encrypt_attributes`")]
-    pub use crate::sse::encrypt_attributes as kept;
+    #[deprecated(note = "renamed to `encrypt_attributes_if_enabled`")]
+    pub use crate::sse::encrypt_attributes_if_enabled as kept;
 
-    #[deprecated(note = "renamed to `encrypt_checksum`")]
-    pub use crate::sse::encrypt_checksum as kept_checksum;
+    #[deprecated(note = "renamed to `encrypt_checksum_if_keyed`")]
+    pub use crate::sse::encrypt_checksum_if_keyed as kept_checksum;
 
     #[deprecated(note = "renamed to `unsupported_header_error`")]
     pub use crate::sse::unsupported_header_error as not_here;
@@ -494,11 +503,11 @@ pub mod sse {
     #[deprecated(note = "renamed to `data_key_for_new_part`")]
     pub use crate::sse::data_key_for_new_part as of_upload;
 
-    #[deprecated(note = "renamed to `decrypt_object`")]
-    pub use crate::sse::decrypt_object as open;
+    #[deprecated(note = "renamed to `unseal_key_and_metadata`")]
+    pub use crate::sse::unseal_key_and_metadata as open;
 
-    #[deprecated(note = "renamed to `decrypt_checksum`")]
-    pub use crate::sse::decrypt_checksum as open_checksum;
+    #[deprecated(note = "renamed to `decrypt_or_clear_checksum`")]
+    pub use crate::sse::decrypt_or_clear_checksum as open_checksum;
 
     #[deprecated(note = "renamed to `reseal_keys_of_bucket`")]
     pub use crate::sse::reseal_keys_of_bucket as reseal;
@@ -596,6 +605,12 @@ pub mod auth {
 
         #[deprecated(note = "renamed to `RequestToSign`")]
         pub use crate::auth::sign::RequestToSign as Unsigned;
+
+        #[deprecated(note = "renamed to `presigned_query`")]
+        pub use crate::auth::sign::presigned_query as presign;
+
+        #[deprecated(note = "renamed to `build_signature_headers`")]
+        pub use crate::auth::sign::build_signature_headers as sign_headers;
     }
 }
 
@@ -617,8 +632,8 @@ pub mod gateway {
     #[deprecated(note = "renamed to `GatewaySettings`")]
     pub type Settings = crate::gateway::GatewaySettings;
 
-    #[deprecated(note = "renamed to `unexpected_state`")]
-    pub use crate::gateway::unexpected_state as unexpected;
+    #[deprecated(note = "renamed to `log_unexpected_state`")]
+    pub use crate::gateway::log_unexpected_state as unexpected;
 }
 
 pub mod inventory {
@@ -647,6 +662,9 @@ pub mod lock {
 
     #[deprecated(note = "renamed to `requests_governance_bypass`")]
     pub use crate::lock::requests_governance_bypass as wants_bypass;
+
+    #[deprecated(note = "renamed to `parse_retention_xml`")]
+    pub use crate::lock::parse_retention_xml as read_retention;
 }
 
 pub mod middleware {
@@ -716,6 +734,9 @@ pub mod request {
 pub mod router {
     #[deprecated(note = "renamed to `unimplemented_operation_error`")]
     pub use crate::router::unimplemented_operation_error as is_not_built;
+
+    #[deprecated(note = "renamed to `find_operation`")]
+    pub use crate::router::find_operation as route;
 }
 
 pub mod minio_encryption {
@@ -816,4 +837,48 @@ pub mod xml {
 
     #[deprecated(note = "renamed to `trim_xml_whitespace`")]
     pub use crate::xml::trim_xml_whitespace as trim;
+
+    #[deprecated(note = "renamed to `parse_cors_xml`")]
+    pub use crate::xml::parse_cors_xml as read_cors;
+
+    #[deprecated(note = "renamed to `parse_lifecycle_xml`")]
+    pub use crate::xml::parse_lifecycle_xml as read_lifecycle;
+
+    #[deprecated(note = "renamed to `parse_notification_xml`")]
+    pub use crate::xml::parse_notification_xml as read_notification;
+
+    #[deprecated(note = "renamed to `parse_tagging_xml`")]
+    pub use crate::xml::parse_tagging_xml as read_tagging;
+
+    #[deprecated(note = "renamed to `parse_versioning_xml`")]
+    pub use crate::xml::parse_versioning_xml as read_versioning;
+
+    #[deprecated(note = "renamed to `parse_website_xml`")]
+    pub use crate::xml::parse_website_xml as read_website;
+
+    #[deprecated(note = "renamed to `push_url_encoded`")]
+    pub use crate::xml::push_url_encoded as url_encode;
+
+    #[deprecated(note = "renamed to `acl_to_xml`")]
+    pub use crate::xml::acl_to_xml as write_acl;
+
+    #[deprecated(note = "renamed to `cors_to_xml`")]
+    pub use crate::xml::cors_to_xml as write_cors;
+
+    #[deprecated(note = "renamed to `lifecycle_to_xml`")]
+    pub use crate::xml::lifecycle_to_xml as write_lifecycle;
+
+    #[deprecated(note = "renamed to `notification_to_xml`")]
+    pub use crate::xml::notification_to_xml as write_notification;
+
+    #[deprecated(note = "renamed to `tagging_to_xml`")]
+    pub use crate::xml::tagging_to_xml as write_tagging;
+
+    #[deprecated(note = "renamed to `website_to_xml`")]
+    pub use crate::xml::website_to_xml as write_website;
+}
+
+pub mod admin {
+    #[deprecated(note = "renamed to `run_health_metrics_loop`")]
+    pub use crate::admin::run_health_metrics_loop as export_metrics;
 }

@@ -22,7 +22,9 @@ pub mod access_log {
 
 /// Cairn's admin API.
 pub mod admin {
-    pub use cairn_gateway_admin::api::{MAX_BODY_LEN, export_metrics, handle};
+    pub use cairn_gateway_admin::api::{MAX_BODY_LEN, handle, run_health_metrics_loop};
+
+    pub use crate::deprecated::admin::*;
 }
 
 /// The audit log.
@@ -45,7 +47,7 @@ pub mod data {
         pub use cairn_gateway_protocol::checksum::{
             ALGORITHMS, ChecksumHasher, DEFAULT_ALGORITHM, ExpectedChecksum, RequestedChecksum, algorithm_from_element,
             algorithm_from_name, algorithm_name, combine_composite, combine_full_object, compute, decode_checksum,
-            digest_len, encode_checksum, header_name, is_combinable, is_header, parse_algorithm_header,
+            digest_len, format_checksum_base64, header_name, is_combinable, is_header, parse_algorithm_header,
             parse_content_md5, xml_element_name,
         };
 
@@ -82,7 +84,7 @@ pub mod gate {
         ACCOUNT_ID, CachedRole, Caller, CallerIdentity, CallerSession, IdentityPolicies, NO_OWN_BUCKETS_KEY_PREFIX,
         PLACEHOLDER_KEY_PREFIX, PolicyLibrary,
     };
-    pub use cairn_gateway_ops::dispatch::dispatch as answer;
+    pub use cairn_gateway_ops::dispatch::authorize_and_dispatch as answer;
     pub use cairn_gateway_protocol::public_access::PublicAccessBlock;
 
     pub use crate::deprecated::gate::*;
@@ -113,7 +115,7 @@ pub mod gate {
 pub mod gateway {
     pub use cairn_gateway_core::gateway::Gateway;
     pub use cairn_gateway_core::settings::{ConsoleOptions, GatewaySettings, RequestBounds};
-    pub use cairn_gateway_protocol::error::{no_such_bucket, unexpected_state};
+    pub use cairn_gateway_protocol::error::{log_unexpected_state, no_such_bucket};
 
     pub use crate::deprecated::gateway::*;
 }
@@ -128,8 +130,8 @@ pub mod inventory {
 /// Object Lock.
 pub mod lock {
     pub use cairn_gateway_protocol::lock::{
-        LOCK_CONDITION_KEYS, RequestedLock, insert_lock_headers, legal_hold_name, lock_mode_name, read_legal_hold,
-        read_lock_configuration, read_retention, requests_governance_bypass,
+        LOCK_CONDITION_KEYS, RequestedLock, insert_lock_headers, legal_hold_name, lock_mode_name, parse_retention_xml,
+        read_legal_hold, read_lock_configuration, requests_governance_bypass,
     };
 
     pub use crate::deprecated::lock::*;
@@ -182,8 +184,8 @@ pub mod ops {
 
         pub mod unsupported {
             pub use cairn_gateway_ops::bucket::unsupported::{
-                empty_configuration, empty_configuration_list, get_request_payment, put_acceleration,
-                put_request_payment, unset_configuration_error,
+                accept_suspended_acceleration, empty_configuration_list, get_request_payment, put_request_payment,
+                serve_empty_configuration, unset_configuration_error,
             };
 
             pub use crate::deprecated::ops::bucket::unsupported::*;
@@ -347,10 +349,10 @@ pub mod sse {
     };
     pub use cairn_gateway_sse::{
         AnnotationEncryption, DecryptedObject, ObjectEncryption, ResealedBucketKeys, check_append_encryption,
-        data_key_for_new_part, data_key_for_stored_parts, decrypt_checksum, decrypt_object, encrypt_attributes,
-        encrypt_checksum, encryption_changed_error, insert_annotation_headers, insert_new_object_headers,
+        data_key_for_new_part, data_key_for_stored_parts, decrypt_or_clear_checksum, encrypt_attributes_if_enabled,
+        encrypt_checksum_if_keyed, encryption_changed_error, insert_annotation_headers, insert_new_object_headers,
         is_encryption_current, is_encryption_requested, noop_if_encryption_changed, reseal_keys_of_bucket,
-        reseal_with_kms_key,
+        reseal_with_kms_key, unseal_key_and_metadata,
     };
 
     pub use crate::deprecated::sse::*;
@@ -366,17 +368,17 @@ pub mod sts {
 
 /// S3's XML.
 pub mod xml {
-    pub use cairn_gateway_protocol::url_encoding::url_encode;
+    pub use cairn_gateway_protocol::url_encoding::push_url_encoded;
     pub use cairn_gateway_protocol::xml::{
         AccessControlPolicy, CONTENT_TYPE, CONTROL_NAMESPACE, CompleteMultipartUpload, CompletedPart,
         CreateBucketConfiguration, DeleteRequest, KeyEncoding, MAX_DELETE_KEYS, MAX_DEPTH, MAX_DOCUMENT_LEN, MAX_PARTS,
         NAMESPACE, ObjectToDelete, XML_PROLOG, XmlContent, XmlDocument, XmlElement, XmlOccurs, XmlReader, XmlSchema,
-        check_depth, error_document, format_http_date, format_iso_8601, invalid_element_error, is_xml_representable,
-        malformed_because, malformed_xml, read_cors, read_grants, read_lifecycle, read_notification,
-        read_object_ownership, read_public_access_block, read_resource_tags, read_tagging, read_versioning,
-        read_website, set_once, too_many_elements_error, trim_xml_whitespace, validate_event_name, write_acl,
-        write_cors, write_grants, write_lifecycle, write_notification, write_resource_tags, write_tagging,
-        write_website,
+        acl_to_xml, check_depth, cors_to_xml, error_document, format_http_date, format_iso_8601, invalid_element_error,
+        is_xml_representable, lifecycle_to_xml, malformed_because, malformed_xml, notification_to_xml, parse_cors_xml,
+        parse_lifecycle_xml, parse_notification_xml, parse_tagging_xml, parse_versioning_xml, parse_website_xml,
+        read_grants, read_object_ownership, read_public_access_block, read_resource_tags, set_once, tagging_to_xml,
+        too_many_elements_error, trim_xml_whitespace, validate_event_name, website_to_xml, write_grants,
+        write_resource_tags,
     };
 
     pub use crate::deprecated::xml::*;

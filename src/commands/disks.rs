@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::{confirm::confirm, outln};
+use cairn_cli_common::{confirm::require_typed_yes, outln};
 use cairn_cli_restore::{NewNodeSettings, OperatorKeys, RestoreArgs};
 use cairn_storage::node::{
     MetadataMove, MetadataMoveKind, PlannedRecovery, PlannedSalvage, RecoveryPlan, SalvageReport,
@@ -39,7 +39,7 @@ pub async fn run_restore(arguments: RestoreArgs) -> Result<()> {
     let node = NewNodeSettings {
         directories: directories::expand_ranges(&arguments.directories)?,
         master_keys: master_keys.load().await?,
-        secret: credentials::cluster_secret()?,
+        secret: credentials::cluster_secret_from_env()?,
         has_root_keys: credentials::root_keys_from_env()?.is_some(),
     };
     cairn_cli_restore::restore_new_cluster(&arguments, node).await
@@ -122,7 +122,7 @@ pub fn move_metadata(arguments: &MoveMetadataArgs) -> Result<()> {
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
 pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bool) -> Result<()> {
     logging::start_for_warnings();
-    if let Some(salvage_plan) = PlannedSalvage::plan(directories.clone()).await? {
+    if let Some(salvage_plan) = PlannedSalvage::prepare_salvaged_copies(directories.clone()).await? {
         salvage_plan.reports().for_each(print_salvage_plan);
         confirm_or_abort(yes)?;
         for kept_path in salvage_plan.replace_originals()? {
@@ -134,7 +134,7 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bo
         );
         return Ok(());
     }
-    let mut recovery = PlannedRecovery::plan_with_secret(directories, credentials::cluster_secret()?).await?;
+    let mut recovery = PlannedRecovery::plan_with_secret(directories, credentials::cluster_secret_from_env()?).await?;
     if accepts_data_loss {
         recovery.accept_data_loss();
     }
@@ -145,7 +145,7 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bo
         );
     }
     if let Err(error) = recovery.check_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes)) {
-        recovery.close().await;
+        recovery.close_disks().await;
         return Err(error);
     }
     recovery.execute().await?;
@@ -247,5 +247,5 @@ fn confirm_or_abort(yes: bool) -> Result<()> {
         return Ok(());
     }
     ensure!(std::io::stdin().is_terminal(), "cannot ask for confirmation without a terminal; pass --yes to proceed");
-    confirm("")
+    require_typed_yes("")
 }

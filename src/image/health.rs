@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 static LOCKED_RECORD: OnceLock<Option<(File, String)>> = OnceLock::new();
 
 /// Records the health URL of this process, which listens on `address`. Does nothing outside the image.
-pub fn record_url(scheme: &str, address: SocketAddr, path: &str) {
+pub fn write_health_url_file(scheme: &str, address: SocketAddr, path: &str) {
     if !super::runs_in_image() {
         return;
     }
@@ -71,7 +71,7 @@ pub async fn run(
     max_wait: Duration,
     mut connection: ConnectOptions,
 ) -> Result<()> {
-    if let Some(alias) = alias.as_deref().map(cairn_cli_common::alias::find).transpose()? {
+    if let Some(alias) = alias.as_deref().map(cairn_cli_common::alias::load_by_name).transpose()? {
         url = Some(format!("{}{READY_PATH}", alias.url.trim_end_matches('/')));
         connection.ca = alias.ca.or(connection.ca);
     }

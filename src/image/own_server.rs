@@ -49,7 +49,7 @@ fn write_locked_record(directory: &str, record: &ContainerServerRecord) -> Resul
 }
 
 /// Makes the container's running server known to the admin commands. Must precede parsing, which sets their endpoint.
-pub fn discover() {
+pub fn register_running_server() {
     let live_record =
         super::runs_in_image().then(|| RECORD_DIRECTORIES.into_iter().find_map(read_live_record)).flatten();
     let Some((ContainerServerRecord { url, directories, certificate }, user)) = live_record else { return };

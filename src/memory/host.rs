@@ -28,7 +28,7 @@ impl HostMemory {
         Self { ram, cgroup_limit: read_cgroup_limit(read).filter(|limit| *limit < ram.unwrap_or(1 << 60)) }
     }
 
-    pub fn available_bytes(&self) -> Option<usize> {
+    pub fn cgroup_limit_or_ram(&self) -> Option<usize> {
         self.cgroup_limit.or(self.ram)
     }
 

@@ -47,7 +47,7 @@ pub fn install_budget(settings: &MemorySettings, process: ProcessRoles) -> Resul
     let budget = settings.plan_budget(process, host.default_budget())?;
     let total = budget.total;
     let size = ByteSize(budget.total as u64);
-    match host.available_bytes().filter(|available| *available < total) {
+    match host.cgroup_limit_or_ram().filter(|available| *available < total) {
         Some(available) => tracing::warn!(
             budget = %size, available = %ByteSize(available as u64),
             "the memory budget exceeds the available memory, so the process may be killed under load; \
@@ -64,7 +64,7 @@ pub fn install_budget(settings: &MemorySettings, process: ProcessRoles) -> Resul
     if settings.body_pool.is_none() {
         memory::allow_lending_to_uploads();
     }
-    tasks::MEMORY_MONITOR.spawn(total, monitor_usage);
+    tasks::MEMORY_MONITOR.spawn(total, monitor_and_resize_caches);
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub fn max_connections(settings: &MemorySettings) -> usize {
     settings.connections.unwrap_or(affordable.min(MAX_DEFAULT_CONNECTIONS))
 }
 
-async fn monitor_usage(total: usize) {
+async fn monitor_and_resize_caches(total: usize) {
     let used_gauges = MemoryPart::ALL.map(|part| gauge!("cairn_memory_used_bytes", "part" => part.name()));
     loop {
         let usage = memory::usage_by_part();
@@ -84,7 +84,7 @@ async fn monitor_usage(total: usize) {
         if let Some(resident) = resident {
             gauge!("cairn_memory_resident_bytes").set(resident as f64);
             gauge!("cairn_memory_unaccounted_bytes").set(resident.saturating_sub(usage.iter().sum()) as f64);
-            gauge!("cairn_memory_pressure").set(memory::update_pressure(resident));
+            gauge!("cairn_memory_pressure").set(memory::step_pressure_and_resize_caches(resident));
         }
         tokio::time::sleep(if resident > Some(total / 2) { FAST_SAMPLE_INTERVAL } else { SLOW_SAMPLE_INTERVAL }).await;
     }

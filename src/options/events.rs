@@ -27,7 +27,7 @@ impl EventTargetSettings {
     /// # Errors
     /// A target is invalid or duplicated, a token matches no target, a file cannot be read, or other users can read the
     /// token file.
-    pub fn load(&self) -> Result<EventTargets> {
+    pub fn load_targets(&self) -> Result<EventTargets> {
         let named_targets = self.webhooks.iter().chain(&self.brokers).filter_map(|target| target.split_once('='));
         let names: Vec<&str> = named_targets.map(|(name, _)| name).collect();
         let given = std::env::var("CAIRN_EVENT_TOKENS").unwrap_or_default();
@@ -89,7 +89,7 @@ mod tests {
         std::fs::write(&path, tokens).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         let webhooks = webhooks.iter().map(|webhook| (*webhook).to_owned()).collect();
-        EventTargetSettings { webhooks, token_file: Some(path), ..EventTargetSettings::default() }.load()
+        EventTargetSettings { webhooks, token_file: Some(path), ..EventTargetSettings::default() }.load_targets()
     }
 
     #[test]

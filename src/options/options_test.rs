@@ -158,7 +158,7 @@ fn an_oidc_issuer_requires_client_ids() {
     assert_eq!(resolved("").unwrap(), None);
     let given = resolved("oidc_issuer = 'https://id.example.com/a/'\noidc_client_id = ['s3', 'cli']").unwrap().unwrap();
     assert_eq!(
-        (given.provider_name(), given.claim.as_str(), given.client_ids.len()),
+        (given.issuer_without_scheme(), given.claim.as_str(), given.client_ids.len()),
         ("id.example.com/a", "policy", 2)
     );
     for invalid in [

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::endpoint::{ConnectOptions, build_http_client, parse_url};
+use cairn_cli_common::endpoint::{ConnectOptions, build_http_client, parse_http_url};
 use cairn_cli_common::secret_file;
 use cairn_gateway::replication::{RemoteStore, TargetLink};
 use cairn_storage::text_file;
@@ -121,9 +121,9 @@ impl ReplicationArgs {
     fn load_keys(&self, names: &[&str]) -> Result<Vec<TargetCredentials>> {
         let mut keys = Vec::new();
         let variable_text = std::env::var(KEYS_VARIABLE).unwrap_or_default();
-        read_keys(&text_file::decode(variable_text.as_bytes())?, names, &mut keys).context(KEYS_VARIABLE)?;
+        parse_keys_into(&text_file::decode(variable_text.as_bytes())?, names, &mut keys).context(KEYS_VARIABLE)?;
         if let Some(path) = &self.replication_key_file {
-            let result = secret_file::read(path).and_then(|text| read_keys(&text, names, &mut keys));
+            let result = secret_file::read(path).and_then(|text| parse_keys_into(&text, names, &mut keys));
             result.context("replication_key_file")?;
         }
         Ok(keys)
@@ -143,7 +143,7 @@ impl ReplicationArgs {
     }
 
     fn build_store(&self, url: &str, credentials: &TargetCredentials) -> Result<RemoteStore> {
-        let Ok(mut base) = parse_url(url) else {
+        let Ok(mut base) = parse_http_url(url) else {
             bail!("its URL does not begin with http:// or https://, or is invalid")
         };
         ensure!(
@@ -174,7 +174,7 @@ fn is_bucket_pattern(pattern: &str) -> bool {
 }
 
 /// Adds the keys in `text` to `keys`. Errors give only a line number, because the line may hold a secret.
-fn read_keys(text: &str, names: &[&str], keys: &mut Vec<TargetCredentials>) -> Result<()> {
+fn parse_keys_into(text: &str, names: &[&str], keys: &mut Vec<TargetCredentials>) -> Result<()> {
     for (number, line) in text_file::content_lines(text) {
         if let Some((name, token)) = line.split_once('=')
             && let Some(name) = name.trim().strip_suffix(".session_token")

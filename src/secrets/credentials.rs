@@ -21,7 +21,7 @@ pub struct RootKeysFromEnv {
 }
 
 /// Returns the cluster secret from `CAIRN_CLUSTER_SECRET`, if that variable is set.
-pub fn cluster_secret() -> Result<Option<ClusterSecret>> {
+pub fn cluster_secret_from_env() -> Result<Option<ClusterSecret>> {
     let text = key_from_variable("CAIRN_CLUSTER_SECRET");
     text.map(|text| ClusterSecret::new(&text.value).context("CAIRN_CLUSTER_SECRET")).transpose()
 }

@@ -28,7 +28,7 @@ pub struct KmsSettings {
 /// Reads the file of SSE-KMS keys. If its raw bytes parse, they are used without the usual clean-up of text files,
 /// because a key must not change once it has encrypted objects.
 fn read_kms_key_file(path: &Path) -> Result<KmsKeys> {
-    let file = secret_file::open(path)?;
+    let file = secret_file::read_raw(path)?;
     let raw = str::from_utf8(file.bytes()).unwrap_or_default();
     let Some(keys) = KmsKeys::parse(raw).ok().filter(|keys| keys.default_key_name().is_some()) else {
         // Comments become empty lines, so that errors keep their line numbers.
@@ -49,7 +49,7 @@ fn read_kms_key_file(path: &Path) -> Result<KmsKeys> {
 /// Reads the Vault token file. Unlike other secrets, it may be readable by the file's Unix group, because Vault Agent
 /// runs as another user and writes it with mode 0640.
 fn read_vault_token(path: &Path) -> Result<String> {
-    let file = TextFile::open(path, MAX_SECRET_FILE_LEN)?;
+    let file = TextFile::read_bounded(path, MAX_SECRET_FILE_LEN)?;
     let name = path.display();
     let mode = file.mode() & 0o777;
     ensure!(mode & 0o027 == 0, "{name} has mode {mode:o}, which lets others read or replace the token; `chmod 640` it");

@@ -34,7 +34,7 @@ impl MasterKeySource {
             (None, None, None) => return Ok(Keyring::default()),
             (Some(text), None, None) => ("CAIRN_MASTER_KEY", text.into_encoded_bytes()),
             (None, Some(path), None) => {
-                ("master_key_file", secret_file::open(path).context("master_key_file")?.bytes().to_vec())
+                ("master_key_file", secret_file::read_raw(path).context("master_key_file")?.bytes().to_vec())
             }
             (None, None, Some(command)) => (
                 "master_key_command",

@@ -37,8 +37,8 @@ impl MinioFirstStart {
     ///
     /// # Errors
     /// Other root keys are invalid, or a bucket's directory cannot be renamed.
-    pub async fn prepare(directories: &[PathBuf], settings: &ProcessSettings) -> Result<Self> {
-        if !(is_single_server(settings) && (image::runs_in_image() || invocation::is_minio())) {
+    pub async fn detect_and_mark_buckets(directories: &[PathBuf], settings: &ProcessSettings) -> Result<Self> {
+        if !(is_single_server(settings) && (image::runs_in_image() || invocation::is_invoked_as_minio())) {
             return Ok(Self::default());
         }
         let directories = directories.to_vec();
@@ -69,7 +69,11 @@ impl MinioFirstStart {
 
     /// Saves the adopted keys like generated ones, since later starts ignore the variables. Warns if the variables
     /// differ from `effective_keys`, the keys that the node uses.
-    pub fn save_keys(&self, directories: &[PathBuf], effective_keys: Option<&RootCredentials>) -> Result<()> {
+    pub fn save_adopted_keys_or_warn(
+        &self,
+        directories: &[PathBuf],
+        effective_keys: Option<&RootCredentials>,
+    ) -> Result<()> {
         if let Some(root) = &self.root {
             secret::save_root_credentials(directories, root)?;
             tracing::info!("MINIO_ACCESS_KEY and MINIO_SECRET_KEY are the root user's keys of this new cluster");

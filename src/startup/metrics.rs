@@ -67,7 +67,7 @@ fn register_help_texts() {
 ///
 /// # Errors
 /// The port is in use.
-pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Result<()> {
+pub async fn spawn_server_if_configured(address: Option<SocketAddr>, handle: PrometheusHandle) -> Result<()> {
     let Some(address) = address else { return Ok(()) };
     let listener = tokio::net::TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot serve metrics at {address}"))?;

@@ -30,7 +30,7 @@ pub(super) async fn build_node_options(directories: Vec<PathBuf>, settings: &Pro
         protocol: settings.rpc_settings.protocol,
         certificates: settings.rpc_settings.certificates.clone(),
         rack: settings.rack.clone(),
-        secret: credentials::cluster_secret()?,
+        secret: credentials::cluster_secret_from_env()?,
         root: credentials::root_keys_from_env()?.map(|root| root.credentials),
         master_keys: settings.master_keys.load().await?,
         metadata_directories: settings.metadata_directories.clone(),

@@ -9,7 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use axum::body::{Body, Bytes};
 use cairn_cli_admin::declare::{
-    ConvergeOutcome, DeclaredState, MAX_RESPONSE_LEN, RetryingClient, STARTUP_ADDRESS, StoreTransport, converge,
+    ConvergeOutcome, DeclaredState, MAX_RESPONSE_LEN, RetryingClient, STARTUP_ADDRESS, StoreTransport,
+    apply_until_converged,
 };
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::middleware::GatewayService;
@@ -62,7 +63,7 @@ impl Provisioning {
             &root.secret_key,
             &gateway.settings().region,
         )?;
-        let changes = converge(&client, &self.0, |change| {
+        let changes = apply_until_converged(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });
         let ConvergeOutcome { changes, warnings } =

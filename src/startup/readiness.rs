@@ -20,7 +20,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// requires a majority. A single-node cluster must also not be at the address of another cluster's member, which would
 /// mean that it was formed by accident. This machine's clock must be set. Error rates never count, or a load balancer
 /// would drop all gateways at once.
-pub async fn can_serve(client: &Client) -> bool {
+pub async fn probe_cluster_ready(client: &Client) -> bool {
     if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_)))
         || client.detect_unset_clock().await.is_some()
     {
@@ -48,7 +48,7 @@ pub async fn wait_for_node(node: &Node) {
 
 /// Waits until the cluster can serve requests.
 pub async fn wait_for_cluster(client: &Client) {
-    while !can_serve(client).await {
+    while !probe_cluster_ready(client).await {
         tokio::time::sleep(CLUSTER_POLL_INTERVAL).await;
     }
 }

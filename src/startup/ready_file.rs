@@ -14,7 +14,7 @@ pub struct ReadyFile(PathBuf);
 
 impl ReadyFile {
     /// Checks that the file can be written, and removes one that an earlier process left.
-    pub fn prepare(path: &Path) -> Result<Self> {
+    pub fn check_path_and_remove_stale(path: &Path) -> Result<Self> {
         let prepare = || {
             // Replacing a device or a link, such as /dev/stdout, would break other programs.
             ensure!(!path.symlink_metadata().is_ok_and(|file| !file.is_file()), "it is not a regular file");

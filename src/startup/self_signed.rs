@@ -53,7 +53,7 @@ impl SelfSignedCertificate {
         // A disk that was absent during a renewal has an outdated copy.
         let best = candidates.into_iter().min_by_key(|self_signed| {
             (
-                !self_signed.is_current(),
+                !self_signed.is_saved_cert_still_usable(),
                 TlsCertificate::load(&self_signed.files).is_err(),
                 !self_signed.files.certificate.exists(),
             )
@@ -103,7 +103,7 @@ impl SelfSignedCertificate {
         if file_equals_pem(&copy.certificate, &certificate) && file_equals_pem(&copy.key, &key) {
             return Ok(());
         }
-        check_replaceable(copy)?;
+        reject_invalid_existing_pair(copy)?;
         save_pair(copy, &certificate, &key)
     }
 
@@ -142,7 +142,7 @@ impl SelfSignedCertificate {
     /// The certificate cannot be generated or written, the disk is gone, or the existing files are invalid. Invalid
     /// files are not replaced, because they may be the operator's.
     pub fn create_if_needed(&self) -> Result<()> {
-        if self.is_current() {
+        if self.is_saved_cert_still_usable() {
             return Ok(());
         }
         let directory = self.files.certificate.parent().unwrap_or(Path::new("."));
@@ -151,7 +151,7 @@ impl SelfSignedCertificate {
             "{} is not a Cairn data directory, or its disk is gone",
             directory.display()
         );
-        check_replaceable(&self.files)?;
+        reject_invalid_existing_pair(&self.files)?;
         let (certificate, key) = self.generate_pem().context("failed to generate a self-signed certificate")?;
         save_pair(&self.files, &certificate, &key)?;
         tracing::info!(certificate = %self.files.certificate.display(), "created a self-signed TLS certificate");
@@ -173,7 +173,7 @@ impl SelfSignedCertificate {
         }
     }
 
-    fn is_current(&self) -> bool {
+    fn is_saved_cert_still_usable(&self) -> bool {
         let now = now_ms() / 1000;
         TlsCertificate::load(&self.files).is_ok_and(|certificate| {
             let mut hosts = self.hosts.iter().filter(|host| !self.transient_hosts.contains(host));
@@ -211,7 +211,7 @@ fn file_equals_pem(path: &Path, pem: &str) -> bool {
     text_file::read_pem(path).is_ok_and(|text| *text == pem)
 }
 
-fn check_replaceable(files: &TlsPemFiles) -> Result<()> {
+fn reject_invalid_existing_pair(files: &TlsPemFiles) -> Result<()> {
     if files.certificate.exists() && files.key.exists() {
         TlsCertificate::load(files).context("the existing certificate files are invalid; fix or remove them")?;
     }
@@ -300,17 +300,23 @@ mod tests {
         let self_signed = SelfSignedCertificate::new(dir.path(), listen_address(), &[]).unwrap();
         self_signed.create_if_needed().unwrap();
         let other = SelfSignedCertificate::new(dir.path(), "192.0.2.8:9000".parse().unwrap(), &[]).unwrap();
-        assert!(!other.is_current());
+        assert!(!other.is_saved_cert_still_usable());
         let key = fs::read(&other.files.key).unwrap();
         other.create_if_needed().unwrap();
-        assert!(other.is_current() && fs::read(&other.files.key).unwrap() == key, "the existing key is reused");
+        assert!(
+            other.is_saved_cert_still_usable() && fs::read(&other.files.key).unwrap() == key,
+            "the existing key is reused"
+        );
         fs::remove_file(&other.files.certificate).unwrap();
         other.create_if_needed().unwrap();
-        assert!(other.is_current(), "recovers from a crash between writing the key and the certificate");
+        assert!(
+            other.is_saved_cert_still_usable(),
+            "recovers from a crash between writing the key and the certificate"
+        );
         fs::remove_file(&other.files.key).unwrap();
-        assert!(!other.is_current());
+        assert!(!other.is_saved_cert_still_usable());
         other.create_if_needed().unwrap();
-        assert!(other.is_current());
+        assert!(other.is_saved_cert_still_usable());
     }
 
     #[test]
@@ -334,9 +340,12 @@ mod tests {
             assert!(certificate.covers_host(&address.to_string()), "{address}");
         }
         self_signed.hosts.push("10.0.0.8".to_owned());
-        assert!(!self_signed.is_current());
+        assert!(!self_signed.is_saved_cert_still_usable());
         self_signed.transient_hosts.push("10.0.0.8".to_owned());
-        assert!(self_signed.is_current(), "a changed machine address does not require a new certificate");
+        assert!(
+            self_signed.is_saved_cert_still_usable(),
+            "a changed machine address does not require a new certificate"
+        );
     }
 
     #[test]

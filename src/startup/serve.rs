@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::shutdown::ShutdownSignal;
-use cairn_gateway::admin::export_metrics;
+use cairn_gateway::admin::run_health_metrics_loop;
 use cairn_gateway::audit::{AuditDestinations, AuditLog};
 use cairn_gateway::data::{DataPath, DataSettings};
 use cairn_gateway::events::EventTargets;
@@ -71,8 +71,9 @@ const LOADING_USERS_REASON: &str = "It is loading the users and buckets.";
 /// # Errors
 /// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
 pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings, is_ephemeral: bool) -> Result<()> {
-    let (shutdown, metrics_handle) = process::start()?;
-    let Some(first_start) = shutdown.run_until_requested(MinioFirstStart::prepare(&directories, &settings)).await
+    let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
+    let Some(first_start) =
+        shutdown.run_until_requested(MinioFirstStart::detect_and_mark_buckets(&directories, &settings)).await
     else {
         return Ok(());
     };
@@ -90,12 +91,12 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
         provisioning.check_first_start(&directories, root.as_ref()).await?;
     }
     install_budgets(&settings, ProcessRoles { serves_s3: true, disks: directories.len() })?;
-    metrics::serve(settings.metrics, metrics_handle.clone()).await?;
+    metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
-    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
+    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::check_path_and_remove_stale).transpose()?;
     let configured_tls = load_configured_tls(&settings).await?;
     let audit = start_audit_log(&settings)?;
-    let events = settings.events.load()?;
+    let events = settings.events.load_targets()?;
     let named_keys = settings.kms.load()?;
     let links = settings.replication.load_targets()?;
     let tls_directories = directories.clone();
@@ -110,7 +111,7 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     };
     let (startup, server_task) =
         start_serving(listener, &settings, early_tls, shutdown.clone().wait_until_requested().boxed());
-    startup.report_wait(LOADING_KEYS_REASON);
+    startup.report_startup_blocked(LOADING_KEYS_REASON);
     let Some(options) = shutdown.run_until_requested(build_node_options(directories.clone(), &settings)).await else {
         return Ok(());
     };
@@ -118,8 +119,8 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     let node_start = Node::start_observed(options?, settings.reserve, stage_observer(startup.clone()));
     let Some(node) = shutdown.run_until_requested(node_start).await else { return Ok(()) };
     let node = node?;
-    startup.report_work(LOADING_USERS_REASON);
-    first_start.save_keys(&directories, node.root_credentials().0)?;
+    startup.report_startup_work(LOADING_USERS_REASON);
+    first_start.save_adopted_keys_or_warn(&directories, node.root_credentials().0)?;
     if let Some(url) = adopted_url {
         url.write_markers(directories.clone()).await;
     }
@@ -160,7 +161,7 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
             Arc::new(move || {
                 let is_ready = is_announced.load(Ordering::Acquire) && watcher.is_ready();
                 let client = client.clone();
-                async move { is_ready && readiness::can_serve(&client).await }.boxed()
+                async move { is_ready && readiness::probe_cluster_ready(&client).await }.boxed()
             })
         },
         metrics: Some(metrics_handle),
@@ -182,7 +183,7 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     // MinIO's users wait for the liveness check and then expect their buckets, so a first start holds their requests
     // until those exist.
     if !first_start.is_new {
-        startup.finish(gateway.clone(), hooks.clone());
+        startup.start_serving(gateway.clone(), hooks.clone());
     }
     let finish_startup = async {
         if !was_ready {
@@ -203,7 +204,7 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
             logging::print_after_log(render_banner(&endpoints, &node, &directories)).await;
         }
         is_announced.store(true, Ordering::Release);
-        startup.finish(gateway, hooks);
+        startup.start_serving(gateway, hooks);
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root))
     };
     let result = finish_startup_and_serve(finish_startup, server_task, &shutdown).await;
@@ -233,8 +234,8 @@ fn start_serving(
 
 fn stage_observer(startup: StartupHandle) -> StartStageObserver {
     Arc::new(move |stage| match stage.may_wait_forever() {
-        true => startup.report_wait(stage.description()),
-        false => startup.report_work(stage.description()),
+        true => startup.report_startup_blocked(stage.description()),
+        false => startup.report_startup_work(stage.description()),
     })
 }
 
@@ -278,9 +279,9 @@ fn render_banner(endpoints: &BannerEndpoints, node: &Node, directories: &[PathBu
 /// # Errors
 /// As [`run_server`].
 pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettings) -> Result<()> {
-    let (shutdown, metrics_handle) = process::start()?;
+    let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
     install_budgets(&settings, ProcessRoles { serves_s3: false, disks: directories.len() })?;
-    metrics::serve(settings.metrics, metrics_handle).await?;
+    metrics::spawn_server_if_configured(settings.metrics, metrics_handle).await?;
     let Some(options) = shutdown.run_until_requested(build_node_options(directories, &settings)).await else {
         return Ok(());
     };
@@ -288,7 +289,7 @@ pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettin
         return Ok(());
     };
     let node = node?;
-    crate::image::health::record_url("http", node.rpc_address(), "/v1/health");
+    crate::image::health::write_health_url_file("http", node.rpc_address(), "/v1/health");
     if shutdown.run_until_requested(readiness::wait_for_node(&node)).await.is_some() {
         let address = node.rpc_address();
         logging::print_after_log(format!("Cairn's storage node is ready. Its internal address is {address}.")).await;
@@ -304,13 +305,13 @@ pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettin
 /// `--join` or the cluster secret is missing, the port is in use, or no node responds.
 pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     ensure!(!settings.join.is_empty(), "a gateway needs --join with the internal address of a node");
-    let Some(secret) = credentials::cluster_secret()? else {
+    let Some(secret) = credentials::cluster_secret_from_env()? else {
         bail!("a gateway needs the cluster's secret in CAIRN_CLUSTER_SECRET; a server keeps it in DIR/cluster-secret");
     };
     if settings.tls == TlsCertificates::SelfSigned {
         bail!("a gateway has no directory for a self-signed certificate: use --tls-certificate and --tls-key");
     }
-    let (shutdown, metrics_handle) = process::start()?;
+    let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     // Without declared state, root's keys are only status credentials, so an incomplete or invalid pair is ignored.
     let root = if provisioning.is_some() {
@@ -320,23 +321,23 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     };
     let root = root.map(|root| root.credentials);
     install_budgets(&settings, ProcessRoles { serves_s3: true, disks: 0 })?;
-    metrics::serve(settings.metrics, metrics_handle.clone()).await?;
+    metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
     let tls = load_configured_tls(&settings).await?;
     let audit = start_audit_log(&settings)?;
-    let events = settings.events.load()?;
+    let events = settings.events.load_targets()?;
     let named_keys = settings.kms.load()?;
     let links = settings.replication.load_targets()?;
     let (listener, endpoints) = listeners::bind(&settings).await?;
-    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
+    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::check_path_and_remove_stale).transpose()?;
     let cluster_watch = WrongClusterWatch::default();
     let (startup, server_task) =
         start_serving(listener, &settings, tls.clone(), cluster_watch.restart_or_shutdown(shutdown.clone()).boxed());
-    startup.report_wait(LOADING_KEYS_REASON);
+    startup.report_startup_blocked(LOADING_KEYS_REASON);
     let Some(master_keys) = shutdown.run_until_requested(settings.master_keys.load()).await else { return Ok(()) };
-    startup.report_work(DERIVING_KEYS_REASON);
+    startup.report_startup_work(DERIVING_KEYS_REASON);
     let keyring = master_keys?.with_cluster_keys(&secret)?;
     let credentials = ClusterCredentials::new(&secret, settings.rpc_settings.certificates.as_ref())?;
-    startup.report_wait(CONNECTING_REASON);
+    startup.report_startup_blocked(CONNECTING_REASON);
     let connecting = remote::connect_to_cluster(
         &settings.join,
         credentials.clone(),
@@ -345,7 +346,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     );
     let Some(client) = shutdown.run_until_requested(connecting).await else { return Ok(()) };
     let client = client?;
-    startup.report_work(LOADING_USERS_REASON);
+    startup.report_startup_work(LOADING_USERS_REASON);
     let (gateway, replication_sender) =
         build_gateway(client.clone(), keyring, &settings, audit.clone(), events, named_keys, links)?;
     let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
@@ -356,7 +357,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
             Arc::new(move || {
                 let is_provisioned = provisioned.load(Ordering::Acquire);
                 let client = client.clone();
-                async move { is_provisioned && readiness::can_serve(&client).await }.boxed()
+                async move { is_provisioned && readiness::probe_cluster_ready(&client).await }.boxed()
             })
         },
         metrics: Some(metrics_handle),
@@ -378,7 +379,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     logging::print_after_log(announcement).await;
     let gateway_handle = gateway.clone();
     cluster_watch.start_comparing_seeds(client.clone(), &settings, credentials);
-    startup.finish(gateway, hooks);
+    startup.start_serving(gateway, hooks);
     let finish_startup = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
@@ -411,7 +412,7 @@ pub async fn check_settings(settings: &ProcessSettings) -> Result<()> {
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     settings.memory.plan_budget(ProcessRoles { serves_s3: true, disks: 1 }, DefaultMemoryBudget::uniform(0))?;
-    settings.events.load()?;
+    settings.events.load_targets()?;
     settings.replication.load_targets()?;
     settings.kms.load()?;
     check_audit(&settings.audit).context("failed to open the audit log")?;
@@ -499,6 +500,7 @@ fn build_gateway(
     let day = settings.lifecycle_day;
     tasks::INVENTORY
         .spawn(gateway.clone(), move |gateway| cairn_gateway::inventory::run_inventory_scheduler(gateway, day));
-    tasks::HEALTH_METRICS.spawn((gateway.clone(), client.clone()), |(gateway, client)| export_metrics(gateway, client));
+    tasks::HEALTH_METRICS
+        .spawn((gateway.clone(), client.clone()), |(gateway, client)| run_health_metrics_loop(gateway, client));
     Ok((gateway.clone(), ReplicationSender::start(gateway, client, links)))
 }

@@ -948,8 +948,8 @@ pub mod client {
         #[deprecated(note = "renamed to `MDNS_JOIN_KEYWORD`")]
         pub use crate::client::mdns::MDNS_JOIN_KEYWORD as NAME;
 
-        #[deprecated(note = "renamed to `discovered_addresses`")]
-        pub use crate::client::mdns::discovered_addresses as announced;
+        #[deprecated(note = "renamed to `start_and_list_discovered`")]
+        pub use crate::client::mdns::start_and_list_discovered as announced;
 
         #[deprecated(note = "renamed to `is_requested`")]
         pub use crate::client::mdns::is_requested as is_among;
@@ -973,6 +973,9 @@ pub mod client {
 
         #[deprecated(note = "renamed to `resolve_addresses`")]
         pub use crate::client::remote::resolve_addresses as resolve;
+
+        #[deprecated(note = "renamed to `probe_connection_refused`")]
+        pub use crate::client::remote::probe_connection_refused as refuses_connections;
 
         pub mod seeds {
             #[deprecated(note = "renamed to `SeedNode`")]
@@ -1033,8 +1036,8 @@ pub mod memory {
     #[deprecated(note = "renamed to `MemoryPart`")]
     pub use crate::memory::MemoryPart as Part;
 
-    #[deprecated(note = "renamed to `update_pressure`")]
-    pub use crate::memory::update_pressure as adjust;
+    #[deprecated(note = "renamed to `step_pressure_and_resize_caches`")]
+    pub use crate::memory::step_pressure_and_resize_caches as adjust;
 
     #[deprecated(note = "renamed to `allow_lending_to_uploads`")]
     pub use crate::memory::allow_lending_to_uploads as allow_lending;
@@ -1121,6 +1124,12 @@ pub mod repair {
 
     #[deprecated(note = "renamed to `run_disk_scans`")]
     pub use crate::repair::run_disk_scans as walk_disk;
+
+    #[deprecated(note = "renamed to `refresh_pressure_and_get_grace`")]
+    pub use crate::repair::refresh_pressure_and_get_grace as fetch_grace;
+
+    #[deprecated(note = "renamed to `scrub_disk_until_cancelled`")]
+    pub use crate::repair::scrub_disk_until_cancelled as scrub_disk;
 }
 
 pub mod scrape {

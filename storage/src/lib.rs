@@ -250,8 +250,8 @@ pub mod raft {
 /// Repair, scrub and garbage collection.
 pub mod repair {
     pub use cairn_storage_repair::{
-        DiskScrubber, MaintenanceNode, RepairLimiter, RepairOptions, ScanProgress, fetch_grace, run_disk_scans,
-        scrub_disk, start_maintenance,
+        DiskScrubber, MaintenanceNode, RepairLimiter, RepairOptions, ScanProgress, refresh_pressure_and_get_grace,
+        run_disk_scans, scrub_disk_until_cancelled, start_maintenance,
     };
 
     pub use crate::deprecated::repair::*;

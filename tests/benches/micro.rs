@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, sign_headers};
+use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers};
 use cairn_gateway::auth::{self, AwsChunkedDecoder, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules};
 use cairn_gateway::policy::{ConditionContext, Policy, PolicyKind, PolicyRequest, Principal};
 use cairn_storage::chunk::{self, ChunkStore};
@@ -40,8 +40,13 @@ fn signed_request_verifier(
     let raw_path = "/bucket/some/key";
     let rules = SignatureRules::for_s3("us-east-1");
     let request = RequestToSign { method: &method, raw_path, raw_query: "", headers: &headers };
-    let signature_headers =
-        sign_headers(&request, hash, SigningCredentials { access_key: "KEY", secret_key: "secret" }, &rules, NOW_MS);
+    let signature_headers = build_signature_headers(
+        &request,
+        hash,
+        SigningCredentials { access_key: "KEY", secret_key: "secret" },
+        &rules,
+        NOW_MS,
+    );
     headers.extend(signature_headers.unwrap());
     move || {
         let head = RequestHead { method: &method, raw_path, raw_query: "", headers: &headers, bucket_of_host: "" };
@@ -67,8 +72,8 @@ fn bench_signatures(criterion: &mut Criterion) {
         bencher.iter(|| {
             let mut decoder = AwsChunkedDecoder::new(payload.clone());
             let mut out = Vec::new();
-            decoder.push(body.clone(), &mut out).unwrap();
-            (out, decoder.finish().unwrap())
+            decoder.decode_into(body.clone(), &mut out).unwrap();
+            (out, decoder.finish_and_verify_trailers().unwrap())
         });
     });
 }

@@ -2,7 +2,9 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cairn_gateway::auth::SignatureRules;
-use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, payload_hash, sign_headers};
+use cairn_gateway::auth::sign::{
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers, payload_hash,
+};
 use cairn_storage::types::now_ms;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use md5::{Digest, Md5};
@@ -46,7 +48,7 @@ impl TestS3Client {
         let method: Method = method.parse().expect("a method");
         let request = RequestToSign { method: &method, raw_path: path, raw_query: query, headers: &headers };
         let credentials = SigningCredentials { access_key: &self.access_key, secret_key: &self.secret_key };
-        let signature_headers = sign_headers(
+        let signature_headers = build_signature_headers(
             &request,
             payload_hash,
             credentials,

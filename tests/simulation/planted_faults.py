@@ -33,8 +33,8 @@ FAULTS = [
     Fault(
         "one-copy",
         "gateway/data/src/quorum.rs",
-        "if disks.len() < self.needed + self.fallback.disks {",
-        "if disks.len() >= self.needed && PLANTED { return Durability::Sufficient; } OLD",
+        "if disks.len() < self.pieces_to_read + self.fallback.disks {",
+        "if disks.len() >= self.pieces_to_read && PLANTED { return Durability::Sufficient; } OLD",
         "durability:",
     ),
     Fault(
@@ -47,29 +47,30 @@ FAULTS = [
     Fault(
         "long-lease",
         "storage/raft/src/lease.rs",
-        "let Some(left) = ledger.left(Moment::now()) else { return false };",
-        """let is_recent = ledger.confirmed.is_some_and(|at| Moment::now().since(at) < LEADER_LEASE * 10);
-        if is_recent && ledger.left(Moment::now()).is_none() && PLANTED { renew(); return true; } OLD""",
+        "let Some(remaining) = ledger.leader_lease_remaining(DualClockInstant::now()) else { return false };",
+        """let now = DualClockInstant::now();
+        let is_recent = ledger.confirmed_at.is_some_and(|at| now.duration_since(at) < LEADER_LEASE * 10);
+        if is_recent && ledger.leader_lease_remaining(now).is_none() && PLANTED { renew(); return true; } OLD""",
         "linearizability:",
     ),
     Fault(
         "unverified-move",
         "storage/repair/src/ranges/relocate/batch.rs",
-        "self.confirm(complete).await;",
-        "if PLANTED { complete } else { self.confirm(complete).await };",
+        "self.confirm_targets(complete).await;",
+        "if PLANTED { complete } else { self.confirm_targets(complete).await };",
         "deletion:",
     ),
     Fault(
         "firewalled-leader",
         "storage/node/src/node/reachability.rs",
-        "hand_over(&inner, &map, &links).await;",
+        "transfer_to_reachable_voters(&state, &map, &graph).await;",
         "if !PLANTED { OLD }",
         "availability:",
     ),
     Fault(
         "cut-off-seed",
         "storage/net/src/remote/mod.rs",
-        "self.demoted.lock().insert(address.to_owned(), Instant::now());",
+        "self.demoted_at.lock().insert(address.to_owned(), Instant::now());",
         "if !PLANTED { OLD }",
         "availability:",
         ("--script seed-is-cut-off",),
@@ -77,8 +78,8 @@ FAULTS = [
     Fault(
         "no-fence",
         "storage/meta/src/apply/bodies.rs",
-        "if !self.rounds()?.admits(*round) {",
-        "if !self.rounds()?.admits(*round) && !PLANTED {",
+        "if !self.load_rounds()?.accepts_commit_from(*round) {",
+        "if !self.load_rounds()?.accepts_commit_from(*round) && !PLANTED {",
         "durability:|deletion:",
         ("--script commit-after-sweep", "--early"),
     ),
@@ -93,7 +94,7 @@ FAULTS = [
     Fault(
         "rounds-wait-for-full-voter",
         "storage/repair/src/early/leader.rs",
-        "world.request_recovery_floors(group, rounds.log_index);",
+        "node.request_recovery_floors(group, rounds.log_index);",
         "if !PLANTED { OLD }",
         "space:",
         ("--script voter-is-full",),
@@ -101,8 +102,8 @@ FAULTS = [
     Fault(
         "unchecked-snapshot",
         "storage/raft/src/group/network.rs",
-        "if level >= Level::V7 && !self.is_snapshot_accepted().await {",
-        "if !PLANTED && level >= Level::V7 && !self.is_snapshot_accepted().await {",
+        "if level >= ClusterLevel::V7 && !self.offer_snapshot().await {",
+        "if !PLANTED && level >= ClusterLevel::V7 && !self.offer_snapshot().await {",
         "space:",
         ("--script snapshot-does-not-fit",),
     ),

@@ -85,13 +85,13 @@ impl<R> AdminCall<R> {
 ///
 /// # Errors
 /// The body is not JSON, or a field is missing or has another type.
-pub fn decode_body<R: DeserializeOwned>(body: &[u8]) -> serde_json::Result<R> {
+pub fn parse_json_body<R: DeserializeOwned>(body: &[u8]) -> serde_json::Result<R> {
     serde_json::from_slice(if body.is_empty() { b"null" } else { body })
 }
 
 /// Encodes a body, with its fields sorted by name. The types of this crate have only strings as keys, so this cannot
 /// fail for them.
-pub fn encode_body(body: &impl Serialize) -> String {
+pub fn to_sorted_json(body: &impl Serialize) -> String {
     serde_json::to_value(body).unwrap_or_default().to_string()
 }
 
@@ -105,7 +105,7 @@ pub trait AdminPayload {
 
 impl<T: Serialize> AdminPayload for T {
     fn to_bytes(&self) -> Vec<u8> {
-        encode_body(self).into_bytes()
+        to_sorted_json(self).into_bytes()
     }
 }
 
@@ -137,7 +137,7 @@ bodies! {
 #[test]
 fn a_status_without_its_groups_is_an_error() {
     let status = |rest| {
-        decode_body::<crate::status::HealthReport>(
+        parse_json_body::<crate::status::HealthReport>(
             format!(r#"{{"health":"healthy","nodes":[],"disks":[]{rest}}}"#).as_bytes(),
         )
     };

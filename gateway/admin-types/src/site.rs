@@ -118,7 +118,7 @@ bodies! {
 
 impl SiteUser {
     /// Returns whether the two users agree in everything that only removing a user can change.
-    pub fn can_become(&self, other: &Self) -> bool {
+    pub fn has_same_immutable_fields(&self, other: &Self) -> bool {
         self.first_key == other.first_key && self.needs_policy == other.needs_policy
     }
 }

@@ -42,7 +42,7 @@ const CAIRN_TRACE_PROTOCOL: TraceProtocol = TraceProtocol {
 /// Handles `GET admin/v1/trace`.
 pub(crate) async fn handle_trace(gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest) -> HandlerResult {
     let query = &request.query;
-    let invalid = |_| S3Error::with(Code::InvalidArgument, "The parameter min-duration-us must be a number.");
+    let invalid = |_| S3Error::with_message(Code::InvalidArgument, "The parameter min-duration-us must be a number.");
     let filter = TraceFilter {
         errors_only: query.has("errors"),
         min_duration_us: query.get("min-duration-us").map_or(Ok(0), str::parse).map_err(invalid)?,
@@ -93,7 +93,7 @@ struct TraceViewer {
 impl TraceViewer {
     /// Returns the next lines, or the reason why the trace ends.
     async fn next_lines(&mut self) -> Result<String, String> {
-        let receive = timeout_at(self.last_authorized + REAUTHORIZE_INTERVAL, self.subscription.receive());
+        let receive = timeout_at(self.last_authorized + REAUTHORIZE_INTERVAL, self.subscription.receive_batch());
         let received = self.gateway.listeners().closing.run_until_cancelled(receive).await;
         let requests = received.ok_or("the gateway is shutting down")?.unwrap_or_default();
         let lost = self.subscription.take_lost_count();

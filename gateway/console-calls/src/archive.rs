@@ -25,7 +25,7 @@ use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
 use super::call::{ConsoleRequest, DetachedCaller, S3Call};
-use super::listing::{ListedObject, ListingDepth, list_objects};
+use super::listing::{ListedObject, ListingDepth, list_objects_page};
 
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_OVERHEAD_LEN`] plus five copies of its object key.
@@ -60,7 +60,7 @@ pub struct ArchiveContents<'a> {
 /// The errors of ListObjectsV2 and of the first GetObject; `NoSuchKey` if one of the keys does not exist;
 /// `InvalidRequest` with the message `too_many_message` if there are too many objects; `SlowDown`.
 #[inline(never)]
-pub fn zip_response<'a>(
+pub fn stream_zip_archive<'a>(
     request: &'a ConsoleRequest,
     contents: ArchiveContents<'a>,
     too_many_message: &'static str,
@@ -82,14 +82,15 @@ async fn zip_response_unboxed(
     while let Some(name) = prefixes.iter().chain(keys).nth(position) {
         // A key sorts before all others that start with it, so a listing of one entry finds it.
         let is_key = position >= prefixes.len();
-        let page = list_objects(request, bucket, name, &token, if is_key { 1 } else { 1_000 }, ListingDepth::Recursive)
-            .await?;
+        let page =
+            list_objects_page(request, bucket, name, &token, if is_key { 1 } else { 1_000 }, ListingDepth::Recursive)
+                .await?;
         if is_key && page.objects.first().is_none_or(|entry| entry.key != *name) {
-            return Err(S3Error::new(Code::NoSuchKey).detail("Key", name.as_str()));
+            return Err(S3Error::new(Code::NoSuchKey).with_detail("Key", name.as_str()));
         }
         let len: usize = page.objects.iter().map(|entry| ENTRY_OVERHEAD_LEN + 5 * entry.key.len()).sum();
         if reservation.num_permits() + len > *USER_ZIP_BUDGET_BYTES {
-            return Err(S3Error::with(Code::InvalidRequest, too_many_message));
+            return Err(S3Error::with_message(Code::InvalidRequest, too_many_message));
         }
         user_reservation.merge(reserve_user_budget(request.caller.arn(), len as u32)?);
         reservation.merge(ZIP_ENTRY_BUDGET.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
@@ -109,7 +110,7 @@ async fn zip_response_unboxed(
     let disposition = format!("attachment; filename*=UTF-8''{}.zip", uri_encode(&root_dir));
     let sink = ArchiveBuffer::default();
     let archive = ArchiveStream {
-        reader: request.detach(),
+        reader: request.detached_caller(),
         bucket: bucket.to_owned(),
         paths: ArchivePaths { folder: folder.to_owned(), root_dir, used_paths: HashSet::new() },
         entries: entries.into_iter(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_admin::api;
-use cairn_gateway_admin_types::call::{AdminCall, AdminRequestParts, decode_body};
+use cairn_gateway_admin_types::call::{AdminCall, AdminRequestParts, parse_json_body};
 use cairn_gateway_admin_types::history::HistoryOverview;
 use cairn_gateway_core::audit::{AuditTrail, ResponseSummary};
 use cairn_gateway_core::gate;
@@ -21,7 +21,7 @@ use cairn_gateway_history as history;
 use cairn_gateway_iam::sts::ConsoleLogin;
 use cairn_gateway_iam::{grants, iam};
 use cairn_gateway_ops::deferred::await_final_reply;
-use cairn_gateway_ops::dispatch::dispatch;
+use cairn_gateway_ops::dispatch::authorize_and_dispatch;
 use cairn_gateway_protocol::auth::PayloadEncoding;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -137,7 +137,7 @@ impl S3Call {
     pub fn try_with_header(self, name: &str, value: &str) -> Result<Self, S3Error> {
         match (name.try_into(), HeaderValue::from_bytes(value.as_bytes())) {
             (Ok(name), Ok(value)) if self.headers.len() < MAX_FORM_FIELDS => Ok(self.with_header(name, value)),
-            _ => Err(S3Error::new(Code::InvalidArgument).detail("ArgumentName", name)),
+            _ => Err(S3Error::new(Code::InvalidArgument).with_detail("ArgumentName", name)),
         }
     }
 
@@ -154,7 +154,7 @@ impl S3Call {
 }
 
 fn decode_api_response<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
-    decode_body(body).map_err(|error| {
+    parse_json_body(body).map_err(|error| {
         tracing::error!(%error, "failed to decode a response for a console page");
         Code::InternalError.into()
     })
@@ -218,18 +218,18 @@ impl ConsoleRequest {
     }
 
     /// Returns a query parameter, or an empty string if it is absent.
-    pub fn query_param(&self, name: &str) -> &str {
+    pub fn query_param_or_empty(&self, name: &str) -> &str {
         self.query.get(name).unwrap_or_default()
     }
 
     /// Returns the `bucket` query parameter. It is required, because a call without it would address the service.
-    pub fn bucket_param(&self) -> Result<&str, S3Error> {
-        Some(self.query_param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
+    pub fn require_bucket_param(&self) -> Result<&str, S3Error> {
+        Some(self.query_param_or_empty("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
     }
 
     /// Returns the `key` query parameter. It is required, because a call without it would address the bucket.
-    pub fn key_param(&self) -> Result<&str, S3Error> {
-        match self.query_param("key") {
+    pub fn require_key_param(&self) -> Result<&str, S3Error> {
+        match self.query_param_or_empty("key") {
             "" => Err(Code::NoSuchKey.into()),
             key if key.len() > MAX_KEY_LEN => Err(Code::KeyTooLongError.into()),
             key => Ok(key),
@@ -237,7 +237,7 @@ impl ConsoleRequest {
     }
 
     /// Returns a form field, or an empty string if it is absent.
-    pub fn form_field(&self, name: &str) -> &str {
+    pub fn form_field_or_empty(&self, name: &str) -> &str {
         self.form.get(name).unwrap_or_default()
     }
 
@@ -263,8 +263,9 @@ impl ConsoleRequest {
     /// The errors of the operation, including `AccessDenied`.
     pub async fn call_s3(&self, call: S3Call) -> HandlerResult {
         let row = route_call(&call.method, &call.target, &call.headers)?;
-        let handler =
-            |request| dispatch(&self.gateway, row, GatewayRequest { document_len: row.document_len, ..request });
+        let handler = |request| {
+            authorize_and_dispatch(&self.gateway, row, GatewayRequest { document_len: row.document_len, ..request })
+        };
         self.run_audited(row.operation.as_str(), call, handler).await
     }
 
@@ -284,7 +285,7 @@ impl ConsoleRequest {
         GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get("", "")) }
     }
 
-    pub fn detach(&self) -> DetachedCaller {
+    pub fn detached_caller(&self) -> DetachedCaller {
         DetachedCaller {
             gateway: self.gateway.clone(),
             login: self.login.clone(),
@@ -326,22 +327,22 @@ impl ConsoleRequest {
     }
 
     /// Executes a call and parses its XML response. Returns an empty element if there is no body.
-    pub async fn read_xml(&self, call: S3Call) -> Result<XmlElement, S3Error> {
+    pub async fn call_s3_xml(&self, call: S3Call) -> Result<XmlElement, S3Error> {
         self.parse_xml_response(await_final_reply(self.call_s3(call).await?).await).await
     }
 
-    /// Like [`Self::read_xml`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
+    /// Like [`Self::call_s3_xml`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
     /// the audit log does not record them: the page's entry reports its main operation.
-    pub async fn read_xml_unaudited(&self, call: S3Call) -> Result<XmlElement, S3Error> {
+    pub async fn call_s3_xml_unaudited(&self, call: S3Call) -> Result<XmlElement, S3Error> {
         let row = route_call(&call.method, &call.target, &call.headers)?;
         let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(call) };
-        let result = dispatch(&self.gateway, row, request).boxed().await;
+        let result = authorize_and_dispatch(&self.gateway, row, request).boxed().await;
         self.parse_xml_response(result).await
     }
 
-    /// Like [`Self::read_xml`], but returns `None` if the resource does not exist. A missing bucket is still an error.
-    pub async fn read_optional_xml(&self, call: S3Call) -> Result<Option<XmlElement>, S3Error> {
-        match self.read_xml(call).await {
+    /// Like [`Self::call_s3_xml`], but returns `None` if the resource does not exist. A missing bucket is still an error.
+    pub async fn call_s3_optional_xml(&self, call: S3Call) -> Result<Option<XmlElement>, S3Error> {
+        match self.call_s3_xml(call).await {
             Err(error) if error.code.status() == http::StatusCode::NOT_FOUND && error.code != Code::NoSuchBucket => {
                 Ok(None)
             }
@@ -362,7 +363,7 @@ impl ConsoleRequest {
         let is_change = !["Get", "List"].iter().any(|prefix| action.starts_with(prefix));
         let (trail, is_extra_entry) = self.audit_trail_for_call(call.action_name(), is_change);
         let request = GatewayRequest { trail: trail.clone(), ..self.build_request(S3Call::new(Method::POST, "", "")) };
-        let signer = self.login.signer(&self.gateway)?;
+        let signer = self.login.build_signer_credentials(&self.gateway)?;
         let result = Box::pin(iam::handle_call(&self.gateway, &call, &request, Some(&signer))).await;
         if is_extra_entry {
             finish_audit_entry(&trail, call.action_name(), &result);
@@ -377,7 +378,7 @@ impl ConsoleRequest {
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
     pub async fn call_api<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R, S3Error> {
-        decode_api_response(&self.read_body(self.dispatch_api(call.request).await).await?)
+        decode_api_response(&self.read_response_body(self.dispatch_api(call.request).await).await?)
     }
 
     #[inline(never)]
@@ -404,7 +405,7 @@ impl ConsoleRequest {
                 request.trail.record_operation(name);
                 return history::handle(&self.gateway, request).await;
             }
-            let caller = self.caller.with_credentials(Some(self.login.signer(&self.gateway)?));
+            let caller = self.caller.with_credentials(Some(self.login.build_signer_credentials(&self.gateway)?));
             let request = GatewayRequest { key: path.clone(), caller, ..self.build_api_request("Admin", path, call) };
             let pass = gate::authorize_admin_action(&self.gateway, &request, gate::required_admin_action(&request))?;
             api::handle(&self.gateway, pass, request).await
@@ -414,7 +415,7 @@ impl ConsoleRequest {
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
     pub async fn history_overview_unaudited(&self, bucket: &str) -> Result<HistoryOverview, S3Error> {
         let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get(bucket, "")) };
-        decode_api_response(&self.read_body(history::handle(&self.gateway, request).await).await?)
+        decode_api_response(&self.read_response_body(history::handle(&self.gateway, request).await).await?)
     }
 
     fn build_api_request(&self, name: &'static str, key: String, call: S3Call) -> GatewayRequest {
@@ -427,18 +428,18 @@ impl ConsoleRequest {
     }
 
     async fn parse_xml_response(&self, result: HandlerResult) -> Result<XmlElement, S3Error> {
-        let body = self.read_body(result).await?;
+        let body = self.read_response_body(result).await?;
         if body.is_empty() { Ok(XmlElement::default()) } else { XmlElement::parse(&body) }
     }
 
     /// Reads a response body. A document and its parsed tree take about three times its length. That much memory is
     /// reserved until the next document is read, so a request holds at most one reservation.
-    async fn read_body(&self, result: HandlerResult) -> Result<bytes::Bytes, S3Error> {
+    async fn read_response_body(&self, result: HandlerResult) -> Result<bytes::Bytes, S3Error> {
         let body = result?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
         if len > MAX_UNRESERVED_LEN {
             *self.reservation.lock() = None;
-            let reservation = self.gateway.data_path().reserve_response(3 * len).await.ok_or(Code::SlowDown)?;
+            let reservation = self.gateway.data_path().reserve_response_memory(3 * len).await.ok_or(Code::SlowDown)?;
             *self.reservation.lock() = Some(reservation);
         }
         let body = axum::body::to_bytes(body, MAX_DOCUMENT_LEN).await.map_err(|error| {
@@ -510,7 +511,7 @@ impl DetachedCaller {
             body: UnreadBody::new(body),
             ..*template
         };
-        let result = Box::pin(dispatch(&self.gateway, row, request)).await;
+        let result = Box::pin(authorize_and_dispatch(&self.gateway, row, request)).await;
         finish_audit_entry(&trail, row.operation.as_str(), &result);
         result
     }
@@ -524,7 +525,7 @@ fn route_call(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> R
     if target.key.len() > MAX_KEY_LEN {
         return Err(Code::KeyTooLongError.into());
     }
-    router::route(method, target, headers)
+    router::find_operation(method, target, headers)
 }
 
 /// Completes an additional audit log entry with the status of `result`.
@@ -564,12 +565,12 @@ pub async fn read_form(
         document_len: limit,
         ..GatewayRequest::new_internal(caller.clone(), Method::POST, body_headers, body)
     };
-    let document = request.read_document(gateway).await?;
+    let document = request.read_verified_body(gateway).await?;
     let mut form = RequestParams::default();
     for field in std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?.split('&') {
         if form.0.len() == MAX_FORM_FIELDS {
             let message = format!("The form has too many fields: the limit is {MAX_FORM_FIELDS}.");
-            return Err(S3Error::with(Code::MaxMessageLengthExceeded, message));
+            return Err(S3Error::with_message(Code::MaxMessageLengthExceeded, message));
         }
         form.0.extend(parse_query(field)?.0);
     }

@@ -39,7 +39,7 @@ pub struct ListedObject {
 
 /// Lists one page. `after` is the continuation token, or empty for the first page.
 #[inline(never)]
-pub fn list_objects<'a>(
+pub fn list_objects_page<'a>(
     request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
@@ -69,7 +69,7 @@ async fn list_objects_unboxed(
     if !after.is_empty() {
         call = call.with_query("continuation-token", after);
     }
-    let listing = request.read_xml(call).await?;
+    let listing = request.call_s3_xml(call).await?;
     Ok(ListedObjectsPage {
         folders: common_prefixes(&listing),
         objects: listing.children_named("Contents").map(ListedObject::from_element).collect(),
@@ -108,9 +108,9 @@ pub struct ListedVersionsPage {
     pub next: Option<(String, String)>,
 }
 
-/// Lists one page of versions, like [`list_objects`]. `after` is the key and version after which it begins.
+/// Lists one page of versions, like [`list_objects_page`]. `after` is the key and version after which it begins.
 #[inline(never)]
-pub fn list_versions<'a>(
+pub fn list_versions_page<'a>(
     request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
@@ -141,7 +141,7 @@ async fn list_versions_unboxed(
         call = call.with_query("key-marker", key_marker);
         call = if version_marker.is_empty() { call } else { call.with_query("version-id-marker", version_marker) };
     }
-    let listing = request.read_xml(call).await?;
+    let listing = request.call_s3_xml(call).await?;
     let versions = listing.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker"));
     let versions = versions.map(|child| ListedVersion {
         key: percent_decode(child.child_text("Key")),

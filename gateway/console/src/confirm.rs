@@ -22,7 +22,7 @@ pub(crate) fn confirmation_page(
         section.card.narrow {
             h1 { (action) "?" }
             (consequences)
-            (form::post_form(url, "row", html! {
+            (form::render_post_form(url, "row", html! {
                 @for (name, value) in request.form.0.iter().filter(|(name, _)| name != "csrf") { (hidden_input(name, value)) }
                 button.bad name="confirmed" value="1" { (action) }
                 a.button.quiet href=(url) { (t("Cancel")) }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects_page};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{XmlDocument, is_xml_representable};
 use http::Method;
@@ -15,7 +15,7 @@ use super::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, recover
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
     let mut selection = ObjectSelection::from_form(request)?;
-    if request.form_field("do") != "delete" {
+    if request.form_field_or_empty("do") != "delete" {
         return confirmation_page(request, &selection).await.map(FormOutcome::ShowPage);
     }
     // Only a progress page posts a count.
@@ -28,7 +28,8 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
         if started.elapsed() >= BATCH_DURATION {
             return Ok(selection.progress_page(request, "delete", deleted_count, html! {}));
         }
-        let page = list_objects(request, &selection.bucket, prefix, "", MAX_SELECTED, ListingDepth::Recursive).await?;
+        let page =
+            list_objects_page(request, &selection.bucket, prefix, "", MAX_SELECTED, ListingDepth::Recursive).await?;
         let keys: Vec<String> = page.objects.into_iter().map(|object| object.key).collect();
         deleted_count += delete_keys(request, &selection.bucket, &keys).await?;
         if page.next.is_empty() {
@@ -39,7 +40,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
 }
 
 async fn confirmation_page(request: &ConsoleRequest, selection: &ObjectSelection) -> Result<ConsolePage, S3Error> {
-    let (number, list) = selection.render_summary(request).await?;
+    let (number, list) = selection.count_and_render_summary(request).await?;
     let outlook = recovery::render_recovery_notice(request, &selection.bucket).await;
     let title = tf("Delete {what}", &[("what", &number)]);
     let content = html! {
@@ -47,10 +48,10 @@ async fn confirmation_page(request: &ConsoleRequest, selection: &ObjectSelection
             h1 { (title) "?" }
             (list)
             (outlook)
-            (form::post_form(&console_url("delete", &[]), "row", html! {
+            (form::render_post_form(&console_url("delete", &[]), "row", html! {
                 (selection.hidden_fields())
                 button.bad name="do" value="delete" { (title) }
-                a.button.quiet href=(selection.folder_url("")) { (t("Cancel")) }
+                a.button.quiet href=(selection.folder_url_with_message("")) { (t("Cancel")) }
             }))
         }
     };
@@ -66,18 +67,18 @@ async fn delete_keys(request: &ConsoleRequest, bucket: &str, keys: &[String]) ->
     let (xml_safe, others): (Vec<&str>, Vec<&str>) =
         keys.iter().map(String::as_str).partition(|key| is_xml_representable(key));
     for key in others {
-        request.read_xml(S3Call::new(Method::DELETE, bucket, key)).await?;
+        request.call_s3_xml(S3Call::new(Method::DELETE, bucket, key)).await?;
     }
     if xml_safe.is_empty() {
         return Ok(keys.len());
     }
     let mut document = XmlDocument::new("Delete");
-    document.text("Quiet", "true");
+    document.text_element("Quiet", "true");
     for key in xml_safe {
-        document.open("Object").text("Key", key).close();
+        document.open("Object").text_element("Key", key).close();
     }
     let call = S3Call::new(Method::POST, bucket, "").with_query("delete", "").with_document(document.finish());
-    let response = request.read_xml(call).await?;
+    let response = request.call_s3_xml(call).await?;
     let failed_count = response.children_named("Error").count();
     match response.child("Error") {
         None => Ok(keys.len()),
@@ -88,7 +89,7 @@ async fn delete_keys(request: &ConsoleRequest, bucket: &str, keys: &[String]) ->
             );
             let code =
                 if error.child_text("Code") == "AccessDenied" { Code::AccessDenied } else { Code::InvalidRequest };
-            Err(S3Error::with(code, message).detail("Key", error.child_text("Key")))
+            Err(S3Error::with_message(code, message).with_detail("Key", error.child_text("Key")))
         }
     }
 }

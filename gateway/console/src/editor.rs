@@ -356,7 +356,7 @@ pub(crate) fn parse_posted_document(
     form: &RequestParams,
 ) -> Result<PostedDocument, S3Error> {
     if is_too_large(form) {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::MaxMessageLengthExceeded,
             format!("A form may have at most {MAX_ELEMENTS} elements."),
         ));
@@ -371,7 +371,7 @@ pub(crate) fn parse_posted_document(
 }
 
 /// Renders the hidden field `seen`, a hash of the document that was stored when the form was first shown. It lets
-/// [`check_unchanged`] detect a concurrent change.
+/// [`check_stored_unchanged`] detect a concurrent change.
 pub(crate) fn stored_hash_field(form: &RequestParams, stored: &str) -> Markup {
     hidden_input("seen", form.get("seen").unwrap_or(&blake3::hash(stored.as_bytes()).to_hex()))
 }
@@ -380,12 +380,12 @@ pub(crate) fn stored_hash_field(form: &RequestParams, stored: &str) -> Markup {
 ///
 /// # Errors
 /// `OperationAborted` if the stored document no longer matches the hash from [`stored_hash_field`].
-pub(crate) fn check_unchanged(request: &ConsoleRequest, stored: &str) -> Result<(), S3Error> {
+pub(crate) fn check_stored_unchanged(request: &ConsoleRequest, stored: &str) -> Result<(), S3Error> {
     let message = t(
         "Nothing was saved because the stored configuration differs from what this form showed. Open the page again.",
     );
-    let is_same = request.form_field("seen") == blake3::hash(stored.as_bytes()).to_hex().as_str();
-    if is_same { Ok(()) } else { Err(S3Error::with(Code::OperationAborted, message)) }
+    let is_same = request.form_field_or_empty("seen") == blake3::hash(stored.as_bytes()).to_hex().as_str();
+    if is_same { Ok(()) } else { Err(S3Error::with_message(Code::OperationAborted, message)) }
 }
 
 #[cfg(test)]

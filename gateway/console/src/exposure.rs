@@ -22,7 +22,7 @@ pub(crate) enum BucketExposure {
 
 /// Reads a bucket's subresource. Returns an empty element if it is not configured, and `None` if it cannot be read.
 pub(crate) async fn read_subresource(request: &ConsoleRequest, bucket: &str, name: &str) -> Option<XmlElement> {
-    match request.read_xml_unaudited(S3Call::get(bucket, "").with_query(name, "")).await {
+    match request.call_s3_xml_unaudited(S3Call::get(bucket, "").with_query(name, "")).await {
         Ok(document) => Some(document),
         Err(error) if error.code.status() == StatusCode::NOT_FOUND && error.code != Code::NoSuchBucket => {
             Some(XmlElement::default())
@@ -35,7 +35,7 @@ pub(crate) async fn read_subresource(request: &ConsoleRequest, bucket: &str, nam
 ///
 /// The policy status covers the policy, the ACL and `IgnorePublicAcls`, but not `RestrictPublicBuckets`. That setting
 /// applies only to a public policy, so a bucket counts as blocked only if the ACL is known not to be the cause.
-pub(crate) async fn read_exposure(request: &ConsoleRequest, bucket: &str) -> Option<BucketExposure> {
+pub(crate) async fn fetch_public_access_state(request: &ConsoleRequest, bucket: &str) -> Option<BucketExposure> {
     if read_subresource(request, bucket, "policyStatus").await?.child_text("IsPublic") == "false" {
         return Some(BucketExposure::NotPublic);
     }
@@ -64,8 +64,8 @@ pub(crate) fn exposure_badge(exposure: Option<BucketExposure>) -> Markup {
 
 /// Renders a warning for the object pages of a bucket that is known to be public.
 pub(crate) async fn render_public_notice(request: &ConsoleRequest, bucket: &str) -> Markup {
-    let is_public =
-        !is_history_view(bucket) && Box::pin(read_exposure(request, bucket)).await == Some(BucketExposure::Public);
+    let is_public = !is_history_view(bucket)
+        && Box::pin(fetch_public_access_state(request, bucket)).await == Some(BucketExposure::Public);
     html! {
         @if is_public {
             p.notice.caution {

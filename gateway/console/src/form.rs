@@ -1,4 +1,4 @@
-//! Forms that change state. All are built by [`post_form`] or [`detached_form`], which add the CSRF token.
+//! Forms that change state. All are built by [`render_post_form`] or [`detached_form`], which add the CSRF token.
 
 use cairn_gateway_console_calls::call::ConsoleRequest;
 use maud::{Markup, html};
@@ -9,7 +9,7 @@ tokio::task_local! {
 }
 
 /// Renders a form that posts to a console URL. `class` may be empty.
-pub(crate) fn post_form(action: &str, class: &str, fields: Markup) -> Markup {
+pub(crate) fn render_post_form(action: &str, class: &str, fields: Markup) -> Markup {
     html! { form method="post" action=(action) class=[(!class.is_empty()).then_some(class)] { (csrf_field()) (fields) } }
 }
 
@@ -28,6 +28,6 @@ pub(crate) fn hidden_input(name: &str, value: &str) -> Markup {
 }
 
 /// Adds `increment` to the running total that the previous progress page posted in `field`.
-pub(crate) fn running_total(request: &ConsoleRequest, field: &str, increment: u64) -> u64 {
-    request.form_field(field).parse().unwrap_or(0_u64).saturating_add(increment)
+pub(crate) fn posted_total_plus(request: &ConsoleRequest, field: &str, increment: u64) -> u64 {
+    request.form_field_or_empty(field).parse().unwrap_or(0_u64).saturating_add(increment)
 }

@@ -36,7 +36,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
 /// Serves a static asset, or 304 if the browser's cached copy is current.
 pub fn serve_asset(name: &str, headers: &HeaderMap) -> HandlerResult {
     let entry = ASSETS.iter().find(|(known, ..)| *known == name);
-    let (_, kind, text) = entry.ok_or_else(|| S3Error::with(Code::NoSuchKey, "There is no such file."))?;
+    let (_, kind, text) = entry.ok_or_else(|| S3Error::with_message(Code::NoSuchKey, "There is no such file."))?;
     let etag = format!("\"{}\"", blake3::hash(text.as_bytes()).to_hex().get(..16).unwrap_or_default());
     let is_cached = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == etag.as_bytes());
     let mut response = Response::new(if is_cached { Body::empty() } else { Body::from(*text) });
@@ -89,14 +89,14 @@ pub(crate) fn render_framed_page(
     let name = request.login.guest_name().unwrap_or(&request.caller.name);
     let header_content = html! {
         (menu)
-        (form::post_form(&console_url("logout", &[]), "who", html! {
+        (form::render_post_form(&console_url("logout", &[]), "who", html! {
             span title=(t("Logged in as")) { (name) }
             button.quiet { (t("Log out")) }
         }))
     };
     let content = html! {
-        @if let Some(message) = success_message(request.query_param("done")) { p.notice.good role="status" { (message) } }
-        @if let Some(message) = no_change_message(request.query_param("done")) { p.notice.caution role="status" { (message) } }
+        @if let Some(message) = success_message(request.query_param_or_empty("done")) { p.notice.good role="status" { (message) } }
+        @if let Some(message) = no_change_message(request.query_param_or_empty("done")) { p.notice.caution role="status" { (message) } }
         @if let Some(error) = &request.action_error { (error_notice(error)) }
         (content)
     };
@@ -137,12 +137,12 @@ pub fn render_login_page(next: &str, oidc: Option<&OidcSettings>, error: Option<
             h1 { (t("Log in")) }
             @if let Some(error) = error { p.notice.bad role="alert" { (error.message()) } }
             @if let Some(oidc) = oidc {
-                (form::post_form(&console_url("oidc", &[]), "provider", html! {
+                (form::render_post_form(&console_url("oidc", &[]), "provider", html! {
                     (form::hidden_input("next", next))
-                    button.main { (tf("Continue with {provider}", &[("provider", &oidc.provider_name().split(['/', ':']).next().unwrap_or_default())])) }
+                    button.main { (tf("Continue with {provider}", &[("provider", &oidc.issuer_without_scheme().split(['/', ':']).next().unwrap_or_default())])) }
                 }))
             }
-            (form::post_form(&console_url("login", &[]), "", html! {
+            (form::render_post_form(&console_url("login", &[]), "", html! {
                 input type="hidden" name="next" value=(next);
                 label { (t("Access key")) input name="access_key" autocomplete="username" autocapitalize="none" spellcheck="false" required autofocus; }
                 label { (t("Secret key")) input name="secret_key" type="password" autocomplete="current-password" required; }
@@ -233,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn untrusted_text_is_escaped() {
         let evil = "\"><img src=x onerror=alert(1)>";
-        let error = S3Error::with(Code::NoSuchKey, evil).detail("Key", evil);
+        let error = S3Error::with_message(Code::NoSuchKey, evil).with_detail("Key", evil);
         for response in [render_error_page(&error), render_login_page(evil, None, Some(&error))] {
             let page = body_text(response).await;
             assert!(!page.contains("<img") && page.contains("&lt;img src=x"), "{page}");

@@ -1,6 +1,6 @@
 //! The results that pages return, and the URLs that lead to pages.
 
-use cairn_gateway_protocol::bucket_name::parse_view;
+use cairn_gateway_protocol::bucket_name::parse_history_view_name;
 use cairn_gateway_protocol::params::RequestParams;
 use maud::Markup;
 
@@ -9,7 +9,7 @@ pub(crate) const CONSOLE_ROOT: &str = "/_cairn/console";
 
 /// Whether `bucket` names a read-only view of a bucket's past.
 pub(crate) fn is_history_view(bucket: &str) -> bool {
-    parse_view(bucket).is_some()
+    parse_history_view_name(bucket).is_some()
 }
 
 /// The maximum size of a posted form, in bytes. It is enough for a full page of selected, percent-encoded object keys.

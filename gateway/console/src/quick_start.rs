@@ -24,10 +24,11 @@ pub(crate) fn render_quick_start(request: &ConsoleRequest) -> Markup {
     }
     let prompt = |label: &str, flags: &str, name: &str| format!("printf '{label}: '; read {flags} {name}");
     // The temporary key of an identity provider's login is of no use outside the console.
-    let access_key = match request.login.signer(&request.gateway).ok().filter(|signer| signer.token.is_none()) {
-        Some(signer) => format!("AWS_ACCESS_KEY_ID={}", shell_quote(&signer.access_key)),
-        None => prompt("Access key", "-r", "AWS_ACCESS_KEY_ID"),
-    };
+    let access_key =
+        match request.login.build_signer_credentials(&request.gateway).ok().filter(|signer| signer.token.is_none()) {
+            Some(signer) => format!("AWS_ACCESS_KEY_ID={}", shell_quote(&signer.access_key)),
+            None => prompt("Access key", "-r", "AWS_ACCESS_KEY_ID"),
+        };
     let keys = format!("{access_key}; {}; echo", prompt("Secret key", "-rs", "AWS_SECRET_ACCESS_KEY"));
     let endpoint = request.s3_url();
     let commands = [

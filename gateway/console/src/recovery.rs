@@ -11,7 +11,8 @@ use crate::language::{t, tf};
 
 /// Renders a paragraph about the bucket's versioning, history window or newest snapshot.
 pub(crate) async fn render_recovery_notice(request: &ConsoleRequest, bucket: &str) -> Markup {
-    let versioning = Box::pin(request.read_xml_unaudited(S3Call::get(bucket, "").with_query("versioning", ""))).await;
+    let versioning =
+        Box::pin(request.call_s3_xml_unaudited(S3Call::get(bucket, "").with_query("versioning", ""))).await;
     if versioning.as_ref().is_ok_and(|document| document.child_text("Status") == "Enabled") {
         return html! { p.hint { (t("The bucket keeps earlier versions, so these objects can be restored.")) } };
     }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects, percent_decode};
+use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects_page, percent_decode};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestedVersion;
 use http::Method;
 use maud::{Markup, html};
 
-use super::form::{self, hidden_input, running_total};
+use super::form::{self, hidden_input, posted_total_plus};
 use super::formatting::format_size;
 use super::language::{t, tf, tn};
 use super::{ConsolePage, ConsoleRequest, FormOutcome, console_url, param_values};
@@ -44,21 +44,22 @@ impl ObjectSelection {
     pub fn from_form(request: &ConsoleRequest) -> Result<Self, S3Error> {
         let [keys, prefixes] =
             ["key", "prefix"].map(|name| param_values(&request.form, name).map(percent_decode).collect());
-        let [bucket, view] = ["bucket", "view"].map(|name| request.form_field(name).to_owned());
-        let selection = Self { bucket, folder: percent_decode(request.form_field("folder")), keys, prefixes, view };
-        let names = selection.names();
+        let [bucket, view] = ["bucket", "view"].map(|name| request.form_field_or_empty(name).to_owned());
+        let selection =
+            Self { bucket, folder: percent_decode(request.form_field_or_empty("folder")), keys, prefixes, view };
+        let names = selection.prefixes_and_keys();
         if selection.bucket.is_empty() || !(1..=MAX_SELECTED).contains(&names.len()) || names.contains(&"") {
-            return Err(S3Error::with(Code::InvalidArgument, t("Nothing is selected.")));
+            return Err(S3Error::with_message(Code::InvalidArgument, t("Nothing is selected.")));
         }
         // Without its slash, the folder `user1` would include `user10/`.
         if let Some(prefix) = selection.prefixes.iter().find(|prefix| !prefix.ends_with('/')) {
-            return Err(S3Error::with(Code::InvalidArgument, t("A folder's name must end with a slash."))
-                .detail("Prefix", prefix));
+            return Err(S3Error::with_message(Code::InvalidArgument, t("A folder's name must end with a slash."))
+                .with_detail("Prefix", prefix));
         }
         Ok(selection)
     }
 
-    pub fn names(&self) -> Vec<&str> {
+    pub fn prefixes_and_keys(&self) -> Vec<&str> {
         self.prefixes.iter().chain(&self.keys).map(String::as_str).collect()
     }
 
@@ -72,7 +73,7 @@ impl ObjectSelection {
     }
 
     /// Returns the URL of the folder, with the confirmation message named by `message`.
-    pub fn folder_url(&self, message: &str) -> String {
+    pub fn folder_url_with_message(&self, message: &str) -> String {
         console_url(
             "objects",
             &[("bucket", &self.bucket), ("folder", &self.folder), ("view", &self.view), ("done", message)],
@@ -82,11 +83,9 @@ impl ObjectSelection {
     /// Returns to the folder with the confirmation message `message`, unless no object was processed. `done_count` is the
     /// number of objects that this request processed.
     pub fn redirect_to_folder(&self, request: &ConsoleRequest, message: &str, done_count: usize) -> FormOutcome {
-        FormOutcome::Redirect(self.folder_url(if running_total(request, "count", done_count as u64) == 0 {
-            "no-objects"
-        } else {
-            message
-        }))
+        FormOutcome::Redirect(self.folder_url_with_message(
+            if posted_total_plus(request, "count", done_count as u64) == 0 { "no-objects" } else { message },
+        ))
     }
 
     /// Calls `on_object` with the selected objects that exist. Returns whether those were all: the scan ends after about
@@ -100,7 +99,7 @@ impl ObjectSelection {
         let mut is_complete = true;
         for key in &self.keys {
             // A key sorts before all longer keys with that prefix.
-            match list_objects(request, &self.bucket, key, "", 1, ListingDepth::OneLevel).await {
+            match list_objects_page(request, &self.bucket, key, "", 1, ListingDepth::OneLevel).await {
                 Ok(page) => page.objects.into_iter().filter(|object| object.key == *key).for_each(&mut *on_object),
                 Err(error) if error.code == Code::AccessDenied => is_complete = false,
                 Err(error) => return Err(error),
@@ -113,7 +112,8 @@ impl ObjectSelection {
                     return Ok(false);
                 }
                 let page =
-                    list_objects(request, &self.bucket, prefix, &next, MAX_SELECTED, ListingDepth::Recursive).await?;
+                    list_objects_page(request, &self.bucket, prefix, &next, MAX_SELECTED, ListingDepth::Recursive)
+                        .await?;
                 objects += page.objects.len();
                 for object in page.objects {
                     // `on_object` may evaluate a large policy.
@@ -157,12 +157,12 @@ impl ObjectSelection {
         );
         // The audit log must show a denied deletion, not the listing that found it.
         let call = S3Call::new(Method::DELETE, &self.bucket, &key);
-        let error = S3Error::with(Code::AccessDenied, message).detail("Key", key);
+        let error = S3Error::with_message(Code::AccessDenied, message).with_detail("Key", key);
         request.run_audited("DeleteObject", call, |_| std::future::ready(Err(error))).await.map(drop)
     }
 
     /// Returns the number of objects as text, and a rendered list of the selection with its total size.
-    pub async fn render_summary(&self, request: &ConsoleRequest) -> Result<(String, Markup), S3Error> {
+    pub async fn count_and_render_summary(&self, request: &ConsoleRequest) -> Result<(String, Markup), S3Error> {
         let mut objects = self.keys.len();
         let mut bytes = 0_u64;
         let mut add = |object: ListedObject| {
@@ -172,7 +172,7 @@ impl ObjectSelection {
         let is_complete = self.for_each_object(request, &mut add).await?;
         let qualify =
             |amount: String| if is_complete { amount } else { tf("at least {amount}", &[("amount", &amount)]) };
-        let names = self.names();
+        let names = self.prefixes_and_keys();
         let list = html! {
             ul.plain {
                 @for name in names.iter().take(MAX_SHOWN_NAMES) { li { code { (name) } } }
@@ -193,13 +193,13 @@ impl ObjectSelection {
         done_count: usize,
         extra_fields: Markup,
     ) -> FormOutcome {
-        let done_count = running_total(request, "count", done_count as u64);
+        let done_count = posted_total_plus(request, "count", done_count as u64);
         let title = t("Working…");
         let content = html! {
             section.card.narrow {
                 h1 { (title) }
                 p role="status" { (tf("Objects processed so far: {count}. Leaving this page stops the operation.", &[("count", &format_number(done_count))])) }
-                (form::post_form(&console_url(action, &[]), "continue", html! {
+                (form::render_post_form(&console_url(action, &[]), "continue", html! {
                     (self.hidden_fields()) (extra_fields) (hidden_input("do", action)) (hidden_input("count", &done_count.to_string()))
                     button { (t("Continue")) }
                 }))

@@ -9,7 +9,7 @@ use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Operation, RequestTarget};
 use cairn_gateway_protocol::params::RequestParams;
-use cairn_gateway_protocol::router::route;
+use cairn_gateway_protocol::router::find_operation;
 use http::header::{
     ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
     LAST_MODIFIED, RANGE,
@@ -86,7 +86,7 @@ fn find_preview_type(content_type: &str, key: &str) -> Option<(&'static str, Pre
 
 /// Serves the object as an attachment.
 pub(crate) async fn serve_download(request: &ConsoleRequest, headers: &HeaderMap) -> HandlerResult {
-    let key = request.query_param("key");
+    let key = request.query_param_or_empty("key");
     let name = key.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("object");
     let disposition = format!("attachment; filename*=UTF-8''{}", uri_encode(name));
     let mut response = fetch_object(request, headers).await?;
@@ -110,7 +110,7 @@ pub(crate) async fn serve_preview(request: &ConsoleRequest, headers: &HeaderMap)
     }
     let declared =
         response.extensions_mut().remove::<DeclaredType>().map(|DeclaredType(declared)| declared).unwrap_or_default();
-    let (name, kind) = find_preview_type(&declared, request.query_param("key"))
+    let (name, kind) = find_preview_type(&declared, request.query_param_or_empty("key"))
         .filter(|(_, kind)| *kind != PreviewKind::Text)
         .ok_or(Code::UnexpectedContent)?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(name));
@@ -130,9 +130,9 @@ struct DeclaredType(String);
 /// Fetches the object, keeping only the headers that a browser needs to assemble the bytes. The query parameter
 /// `etag` makes the read conditional.
 async fn fetch_object(request: &ConsoleRequest, headers: &HeaderMap) -> HandlerResult {
-    let mut call = S3Call::get(request.query_param("bucket"), request.query_param("key"))
-        .with_version(request.query_param("version"));
-    if request.query_param("bucket").is_empty() || request.query_param("key").is_empty() {
+    let mut call = S3Call::get(request.query_param_or_empty("bucket"), request.query_param_or_empty("key"))
+        .with_version(request.query_param_or_empty("version"));
+    if request.query_param_or_empty("bucket").is_empty() || request.query_param_or_empty("key").is_empty() {
         return Err(Code::NoSuchKey.into());
     }
     if let Some(range) = headers.get(RANGE) {
@@ -158,11 +158,11 @@ async fn fetch_object(request: &ConsoleRequest, headers: &HeaderMap) -> HandlerR
 
 /// Forwards one S3 upload request. The query has `bucket`, `key` and the operation's S3 parameters.
 pub(crate) async fn forward_upload(request: &ConsoleRequest, head: &request::Parts, body: Body) -> HandlerResult {
-    let bucket = request.query_param("bucket").to_owned();
-    let key = request.query_param("key").to_owned();
+    let bucket = request.query_param_or_empty("bucket").to_owned();
+    let key = request.query_param_or_empty("key").to_owned();
     let rest = request.query.0.iter().filter(|(name, _)| !["bucket", "key"].contains(&name.as_str())).cloned();
     let target = RequestTarget { bucket, key, query: RequestParams(rest.collect()), virtual_host: false };
-    let spec = route(&head.method, &target, &HeaderMap::new())?;
+    let spec = find_operation(&head.method, &target, &HeaderMap::new())?;
     if !UPLOAD_OPERATIONS.contains(&spec.operation) {
         return Err(Code::MethodNotAllowed.into());
     }
@@ -180,10 +180,10 @@ pub(crate) async fn forward_upload(request: &ConsoleRequest, head: &request::Par
 
 /// Streams the requested folder as a zip archive.
 pub(crate) async fn zip_folder(request: &ConsoleRequest) -> HandlerResult {
-    let folder = request.query_param("folder");
+    let folder = request.query_param_or_empty("folder");
     serve_zip(
         request,
-        ArchiveContents { bucket: request.bucket_param()?, folder, prefixes: &[folder.to_owned()], keys: &[] },
+        ArchiveContents { bucket: request.require_bucket_param()?, folder, prefixes: &[folder.to_owned()], keys: &[] },
     )
     .await
 }
@@ -196,7 +196,7 @@ pub(crate) async fn zip_selection(request: &ConsoleRequest) -> HandlerResult {
 
 async fn serve_zip(request: &ConsoleRequest, contents: ArchiveContents<'_>) -> HandlerResult {
     let too_many_message = t("There are too many objects for one archive. Download the subfolders one by one.");
-    archive::zip_response(request, contents, too_many_message).await
+    archive::stream_zip_archive(request, contents, too_many_message).await
 }
 
 #[cfg(test)]

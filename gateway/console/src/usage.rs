@@ -1,7 +1,7 @@
 //! Bucket usage page. It counts by listing, in batches; the form carries the running totals.
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListingDepth, list_versions, percent_decode};
+use cairn_gateway_console_calls::listing::{ListingDepth, list_versions_page, percent_decode};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
@@ -18,15 +18,16 @@ use crate::language::format_number;
 const LISTINGS_PER_REQUEST: usize = 20;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
+    let bucket = request.require_bucket_param()?;
     let mut sums = [0_u64; 5];
     for (sum, posted) in sums.iter_mut().zip(param_values(&request.form, "sum")) {
         *sum = posted.parse().unwrap_or(0);
     }
-    let mut next = Some((percent_decode(request.form_field("key")), request.form_field("version").to_owned()));
+    let mut next =
+        Some((percent_decode(request.form_field_or_empty("key")), request.form_field_or_empty("version").to_owned()));
     for _ in 0..LISTINGS_PER_REQUEST {
         let Some((key, version)) = &next else { break };
-        let page = list_versions(request, bucket, "", (key, version), 1_000, ListingDepth::Recursive).await?;
+        let page = list_versions_page(request, bucket, "", (key, version), 1_000, ListingDepth::Recursive).await?;
         for entry in &page.versions {
             let increment = match entry.size {
                 Some(bytes) if entry.is_current => [1, bytes, 0, 0, 0],
@@ -39,7 +40,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     }
     let [objects, bytes, earlier, earlier_bytes, markers] = sums;
     let uploads =
-        request.read_xml(S3Call::get(bucket, "").with_query("uploads", "").with_query("encoding-type", "url")).await;
+        request.call_s3_xml(S3Call::get(bucket, "").with_query("uploads", "").with_query("encoding-type", "url")).await;
     let quota = quota::load_quota_usage(request, bucket).await.ok().flatten();
     // Absent without `s3:ListSnapshots`, and below cluster level 4.
     let history = request.history_overview_unaudited(bucket).await.ok();
@@ -58,7 +59,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             @if let Ok(list) = uploads { (total_card(t("Unfinished uploads"), list.children_named("Upload").count() as u64, None, list.child_text("IsTruncated") == "true")) }
         }
         @if let Some((key, version)) = &next {
-            (form::post_form(&console_url("usage", &[("bucket", bucket)]), if request.form.has("sum") { "card continue" } else { "card" }, html! {
+            (form::render_post_form(&console_url("usage", &[("bucket", bucket)]), if request.form.has("sum") { "card continue" } else { "card" }, html! {
                 (hidden_input("key", &uri_encode(key))) (hidden_input("version", version))
                 @for sum in sums { (hidden_input("sum", &sum.to_string())) }
                 p { (t("This bucket is large, and only part of it has been counted so far.")) }

@@ -42,7 +42,7 @@ impl<V: Clone> ExpiringCache<V> {
         Self { capacity, entries: RwLock::new(CacheEntries { by_name: HashMap::new(), total_weight: 0 }) }
     }
 
-    pub fn get(&self, name: &str) -> Option<V> {
+    pub fn get_unexpired(&self, name: &str) -> Option<V> {
         let entries = self.entries.read();
         let entry = entries.by_name.get(name)?;
         (Instant::now() < entry.expires_at).then(|| entry.value.clone())
@@ -85,9 +85,12 @@ mod tests {
         let cache = ExpiringCache::new(2);
         cache.insert("a", 1, HOUR);
         cache.insert("b", 2, Duration::ZERO);
-        assert_eq!((cache.get("a"), cache.get("b"), cache.get("c")), (Some(1), None, None));
+        assert_eq!(
+            (cache.get_unexpired("a"), cache.get_unexpired("b"), cache.get_unexpired("c")),
+            (Some(1), None, None)
+        );
         cache.remove("a");
-        assert_eq!(cache.get("a"), None);
+        assert_eq!(cache.get_unexpired("a"), None);
     }
 
     #[test]
@@ -96,7 +99,7 @@ mod tests {
         for number in 0..100 {
             cache.insert(&number.to_string(), number, HOUR);
             assert!(cache.entries.read().by_name.len() <= 10);
-            assert_eq!(cache.get(&number.to_string()), Some(number));
+            assert_eq!(cache.get_unexpired(&number.to_string()), Some(number));
         }
     }
 
@@ -110,6 +113,6 @@ mod tests {
             assert!(weight <= 10 && weight == entries.total_weight);
         }
         cache.insert_weighted("x", 1, HOUR, 10);
-        assert_eq!((cache.get("x"), cache.entries.read().by_name.len()), (Some(1), 1));
+        assert_eq!((cache.get_unexpired("x"), cache.entries.read().by_name.len()), (Some(1), 1));
     }
 }

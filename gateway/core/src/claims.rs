@@ -59,7 +59,7 @@ impl ClaimProblem {
             Self::NotText => ("it is not text", "Have the provider send it as a string or a list of strings."),
         };
         let message = format!("Your permissions depend on the claim {name:?}, but {cause}. {remedy}");
-        S3Error::with(Code::AccessDenied, message).detail(CLAIM_DETAIL, name)
+        S3Error::with_message(Code::AccessDenied, message).with_detail(CLAIM_DETAIL, name)
     }
 }
 
@@ -101,7 +101,7 @@ pub fn claims_to_condition_keys(
     let len: usize = facts.iter().map(|(key, value)| key.len() + value.len()).sum();
     match len <= MAX_CLAIMS_LEN {
         true => Ok(facts),
-        false => Err(S3Error::with(
+        false => Err(S3Error::with_message(
             Code::InvalidIdentityToken,
             format!(
                 "The claims of the token that policies can use have {len} bytes, and at most {MAX_CLAIMS_LEN} are allowed. Have the provider send fewer groups."

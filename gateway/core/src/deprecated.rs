@@ -19,6 +19,7 @@ use cairn_gateway_protocol::origin::RemotePeer;
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_protocol::xml::XmlDocument;
+use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::diagnosis::ClusterProblem;
 use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::query::UserTable;
@@ -30,13 +31,16 @@ use cairn_storage_api::meta::replication::{ReplicationConfig, ReplicationDestina
 use cairn_storage_api::meta::{Rejection, RootCommand, TypedCommand, TypedQuery, record};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, DiskId, GenerationStamp, GroupId, NodeId, UnixMillis, UserId};
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::audit::{AccessLogNotes, AuditCursor, AuditLog, AuditSearchPage, AuditSubject, AuditTrail, ResponseSummary};
+use crate::audit::{
+    AccessLogNotes, AuditCursor, AuditLog, AuditSearchPage, AuditSubject, AuditTrail, RejectedCaller, ResponseSummary,
+};
 use crate::bucket::Bucket;
-use crate::bucket::grants::{GrantScope, ObjectGrants};
+use crate::bucket::grants::{GrantScope, ObjectGrant, ObjectGrants};
 use crate::bucket::logging::LoggingConfiguration;
 use crate::cache::ExpiringCache;
 use crate::encryption::stored::{SealingKey, SealingKeyKind};
@@ -46,7 +50,7 @@ use crate::gate;
 use crate::gate::{AuthorizedPass, BucketAccess, ExplainedDecision, PolicySimulation};
 use crate::gateway::Gateway;
 use crate::gateway::access_logs::{AccessLogBuffer, PutLogObjectFn};
-use crate::gateway::document::DocumentBudget;
+use crate::gateway::document::{DocumentBudget, RequestDocument};
 use crate::identity::{
     CachedRole, Caller, CallerIdentity, CallerSession, IdentityPolicies, OwnBucketsSetting, PolicyLibrary,
     SignerCredentials,
@@ -58,7 +62,7 @@ use crate::rates::{RateLimitKey, RequestRateLimiter};
 use crate::replication::ReplicationTargets;
 use crate::request::GatewayRequest;
 use crate::server_errors::{ReadOrWrite, ServerErrorMonitor};
-use crate::space::SpaceCache;
+use crate::space::{SpaceCache, SpaceMeasurement};
 use crate::trace::TraceSubscription;
 use crate::users::{CachedAccessKey, UserCache};
 
@@ -126,6 +130,16 @@ pub async fn explain(
 }
 
 impl BucketAccess {
+    #[deprecated(note = "renamed to `authorized_pass`")]
+    pub fn pass(&self) -> AuthorizedPass {
+        self.authorized_pass()
+    }
+
+    #[deprecated(note = "renamed to `is_history_view`")]
+    pub fn is_view(&self) -> bool {
+        self.is_history_view()
+    }
+
     #[deprecated(note = "renamed to `reload_and_authorize`")]
     pub async fn find(&self) -> Result<Arc<Bucket>, S3Error> {
         self.reload_and_authorize().await
@@ -264,9 +278,9 @@ impl BucketAccess {
         self.authorize_adding_to_upload(upload)
     }
 
-    #[deprecated(note = "renamed to `authorize_also`")]
+    #[deprecated(note = "renamed to `authorize_extra_action_on`")]
     pub async fn also(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
-        self.authorize_also(action, key).await
+        self.authorize_extra_action_on(action, key).await
     }
 
     #[deprecated(note = "renamed to `authorize_also_if_match`")]
@@ -361,6 +375,11 @@ impl BucketAccess {
 }
 
 impl Gateway {
+    #[deprecated(note = "renamed to `look_up_display_name`")]
+    pub async fn display_name(&self, id: UserId) -> Result<String, S3Error> {
+        self.look_up_display_name(id).await
+    }
+
     #[deprecated(note = "renamed to `refresh_users`")]
     pub async fn forget_users(&self) {
         self.refresh_users().await;
@@ -513,7 +532,7 @@ impl AccessLogBuffer {
         self.is_enabled()
     }
 
-    #[deprecated(note = "renamed to `push_line`")]
+    #[deprecated(note = "renamed to `buffer_or_drop_line`")]
     pub fn push(
         &self,
         gateway: &Gateway,
@@ -523,7 +542,7 @@ impl AccessLogBuffer {
         at_ms: u64,
         line: &[u8],
     ) {
-        self.push_line(gateway, put_object, bucket, logging, at_ms, line);
+        self.buffer_or_drop_line(gateway, put_object, bucket, logging, at_ms, line);
     }
 
     #[deprecated(note = "renamed to `flush`")]
@@ -567,6 +586,11 @@ impl AuditSubject {
 }
 
 impl AuditTrail {
+    #[deprecated(note = "renamed to `record_rejected_credentials`")]
+    pub fn record_rejection(&self, caller: RejectedCaller, cause: String) {
+        self.record_rejected_credentials(caller, cause);
+    }
+
     #[deprecated(note = "renamed to `record_iam_subjects`")]
     pub fn iam_parameters(&self, params: &RequestParams) {
         self.record_iam_subjects(params);
@@ -692,6 +716,11 @@ impl AuthorizedPass {
 }
 
 impl Bucket {
+    #[deprecated(note = "renamed to `check_acl_may_be_set`")]
+    pub fn check_acl(&self, requested_acl: &RequestedAcl) -> Result<(), S3Error> {
+        self.check_acl_may_be_set(requested_acl)
+    }
+
     #[deprecated(note = "renamed to `new_object_owner_and_acl`")]
     pub fn take_in(&self, writer: UserId, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
         self.new_object_owner_and_acl(writer, requested_acl)
@@ -803,13 +832,23 @@ impl CustomerKey {
 }
 
 impl FaultRules {
-    #[deprecated(note = "renamed to `match_request`")]
+    #[deprecated(note = "renamed to `remove_one_or_all`")]
+    pub fn remove(&self, id: Option<u64>) -> usize {
+        self.remove_one_or_all(id)
+    }
+
+    #[deprecated(note = "renamed to `match_and_count_hit`")]
     pub fn hit(&self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
-        self.match_request(operation, bucket, key)
+        self.match_and_count_hit(operation, bucket, key)
     }
 }
 
 impl GatewayRequest {
+    #[deprecated(note = "renamed to `read_verified_body`")]
+    pub async fn read_document(&mut self, gateway: &Gateway) -> Result<RequestDocument, S3Error> {
+        self.read_verified_body(gateway).await
+    }
+
     #[deprecated(note = "renamed to `new_internal`")]
     pub fn unsigned(caller: Caller, method: Method, headers: HeaderMap, body: Body) -> Self {
         Self::new_internal(caller, method, headers, body)
@@ -897,6 +936,26 @@ impl LoggingConfiguration {
 }
 
 impl ObjectGrants {
+    #[deprecated(note = "renamed to `set_or_remove`")]
+    pub fn set(&mut self, user: UserId, scope: GrantScope<'_>, grant: Option<ObjectGrant>) -> bool {
+        self.set_or_remove(user, scope, grant)
+    }
+
+    #[deprecated(note = "renamed to `list_unexpired`")]
+    pub fn list(
+        &self,
+        now_ms: UnixMillis,
+        user: Option<UserId>,
+        scope: Option<GrantScope<'_>>,
+    ) -> Vec<(UserId, GrantScope<'_>, ObjectGrant)> {
+        self.list_unexpired(now_ms, user, scope)
+    }
+
+    #[deprecated(note = "renamed to `allows_on_any_key`")]
+    pub fn could_allow(&self, user: UserId, action: &str, now_ms: UnixMillis) -> bool {
+        self.allows_on_any_key(user, action, now_ms)
+    }
+
     #[deprecated(note = "renamed to `is_within_limit`")]
     pub fn has_room(&self) -> bool {
         self.is_within_limit()
@@ -1063,6 +1122,11 @@ impl ServerErrorMonitor {
 }
 
 impl TraceSubscription {
+    #[deprecated(note = "renamed to `receive_batch`")]
+    pub async fn receive(&mut self) -> Vec<Arc<TracedRequest>> {
+        self.receive_batch().await
+    }
+
     #[deprecated(note = "renamed to `take_lost_count`")]
     pub fn take_lost(&self) -> u64 {
         self.take_lost_count()
@@ -1075,9 +1139,9 @@ impl UserCache {
         self.find_access_key(access_key).await
     }
 
-    #[deprecated(note = "renamed to `root_user`")]
+    #[deprecated(note = "renamed to `look_up_root_user`")]
     pub async fn root(&self) -> Result<Caller, S3Error> {
-        self.root_user().await
+        self.look_up_root_user().await
     }
 
     #[deprecated(note = "renamed to `find_role`")]
@@ -1110,5 +1174,19 @@ impl<'a> GrantScope<'a> {
     #[deprecated(note = "renamed to `key_or_prefix`")]
     pub fn text(self) -> &'a str {
         self.key_or_prefix()
+    }
+}
+
+impl SpaceCache {
+    #[deprecated(note = "renamed to `get_or_measure`")]
+    pub fn measurement(&self, client: &Client) -> BoxFuture<'static, SpaceMeasurement> {
+        self.get_or_measure(client)
+    }
+}
+
+impl<V: Clone> ExpiringCache<V> {
+    #[deprecated(note = "renamed to `get_unexpired`")]
+    pub fn get(&self, name: &str) -> Option<V> {
+        self.get_unexpired(name)
     }
 }

@@ -71,7 +71,7 @@ impl FaultRule {
     }
 
     /// If the rule applies to this request, counts the request as affected and returns the fault to inject.
-    fn match_request(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
+    fn match_and_count_hit(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
         let FaultRuleStatus { id, spec, hits } = &mut self.status;
         let is_match = (self.operations.is_empty() || self.operations.contains(&operation))
             && spec.bucket.as_deref().is_none_or(|name| name == bucket)
@@ -139,12 +139,12 @@ impl FaultRules {
     /// `InvalidArgument` for an invalid rule, and `LimitExceeded` if there are too many.
     pub fn add(&self, spec: FaultRuleSpec) -> Result<FaultRuleStatus, S3Error> {
         let mut table = self.0.lock();
-        let rule =
-            FaultRule::new(table.last_id + 1, spec).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
+        let rule = FaultRule::new(table.last_id + 1, spec)
+            .map_err(|message| S3Error::with_message(Code::InvalidArgument, message))?;
         if table.rules.len() >= MAX_RULES {
             let message =
                 format!("A process has at most {MAX_RULES} fault rules. Remove some with `cairn fault clear`.");
-            return Err(S3Error::with(Code::LimitExceeded, message));
+            return Err(S3Error::with_message(Code::LimitExceeded, message));
         }
         let status = rule.status.clone();
         table.last_id = status.id;
@@ -158,7 +158,7 @@ impl FaultRules {
     }
 
     /// Removes the rule with this id, or all rules, and returns how many were removed.
-    pub fn remove(&self, id: Option<u64>) -> usize {
+    pub fn remove_one_or_all(&self, id: Option<u64>) -> usize {
         let rules = &mut self.0.lock().rules;
         let count_before = rules.len();
         rules.retain(|rule| id.is_some_and(|id| id != rule.status.id));
@@ -166,7 +166,7 @@ impl FaultRules {
     }
 
     /// Returns the fault of the oldest rule that applies to this request, and counts the request against that rule.
-    pub fn match_request(&self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
-        self.0.lock().rules.iter_mut().find_map(|rule| rule.match_request(operation, bucket, key))
+    pub fn match_and_count_hit(&self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
+        self.0.lock().rules.iter_mut().find_map(|rule| rule.match_and_count_hit(operation, bucket, key))
     }
 }

@@ -28,7 +28,7 @@ impl ListenerRegistry {
         if users.len() >= MAX_LISTENERS
             || users.iter().filter(|other| **other == user).count() >= MAX_LISTENERS_PER_USER
         {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::SlowDown,
                 format!(
                     "There are too many listeners. The limit is {MAX_LISTENERS_PER_USER} per user, {MAX_LISTENERS} in all."

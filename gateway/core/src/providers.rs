@@ -43,7 +43,7 @@ impl OidcProviderCache {
             return Ok(provider.clone());
         }
         let unknown_issuer = || {
-            S3Error::with(
+            S3Error::with_message(
                 Code::InvalidIdentityToken,
                 "No OpenID Connect provider has the issuer in the token's iss claim.",
             )

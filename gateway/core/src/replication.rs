@@ -67,7 +67,7 @@ pub enum DestinationState {
 }
 
 /// Returns the remedy for [`DestinationState::Unapproved`] in a cluster at `level`.
-pub fn approval_remedy(
+pub fn unapproved_remedy_text(
     source: &str,
     ReplicationDestination { target, bucket }: &ReplicationDestination,
     level: ClusterLevel,

@@ -67,7 +67,7 @@ impl RecentOutcomes {
         self.has_failures.store(intervals.iter().any(|interval| interval.failures > 0), Relaxed);
     }
 
-    fn problem(&self, noun: &str) -> Option<ClusterProblem> {
+    fn error_rate_problem(&self, noun: &str) -> Option<ClusterProblem> {
         let intervals = self.lock_recent_intervals(Instant::now());
         let bad_intervals: Vec<_> = intervals
             .iter()
@@ -102,7 +102,11 @@ impl ServerErrorMonitor {
     }
 
     pub fn problems(&self) -> Vec<ClusterProblem> {
-        self.0.iter().zip(["reads", "writes"]).filter_map(|(outcomes, noun)| outcomes.problem(noun)).collect()
+        self.0
+            .iter()
+            .zip(["reads", "writes"])
+            .filter_map(|(outcomes, noun)| outcomes.error_rate_problem(noun))
+            .collect()
     }
 }
 

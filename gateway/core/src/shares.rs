@@ -65,15 +65,15 @@ pub async fn set_user_quota(client: &Client, user: UserId, quota: Option<Quota>)
 
 /// Whether the user's quota has space for `growth`. Other metadata groups are queried only if this group's share is too
 /// small.
-pub async fn quota_allows(
+pub async fn query_quota_allows(
     client: &Client,
     user: UserId,
     group: GroupId,
     growth: UsageAmount,
 ) -> Result<bool, ServiceError> {
     match read_group_share(client, user, group).await? {
-        Some(share_of_group) if !share_of_group.allows(growth, now_ms()) => {
-            Ok(share_of_group.quota.allows(total_usage(&read_all_shares(client, user).await?), growth))
+        Some(share_of_group) if !share_of_group.allows_growth(growth, now_ms()) => {
+            Ok(share_of_group.quota.allows_growth(total_usage(&read_all_shares(client, user).await?), growth))
         }
         _ => Ok(true),
     }
@@ -91,12 +91,12 @@ pub async fn try_enlarge_share(
     // This clock may differ from the group's, so after a second rejection treat a provisional share as expired.
     let now_ms = if is_first_attempt { now_ms() } else { u64::MAX };
     let quota = match read_group_share(client, user, group).await? {
-        Some(share_of_group) if !share_of_group.allows(growth, now_ms) => share_of_group.quota,
+        Some(share_of_group) if !share_of_group.allows_growth(growth, now_ms) => share_of_group.quota,
         // An earlier request has already enlarged the share.
         _ => return Ok(true),
     };
     let shares = read_all_shares(client, user).await?;
-    if !quota.allows(total_usage(&shares), growth) {
+    if !quota.allows_growth(total_usage(&shares), growth) {
         return Ok(false);
     }
     // The other groups keep an equal part of the remaining quota, so that their writes continue.

@@ -38,9 +38,9 @@ pub fn validate_header(value: &HeaderValue) -> Result<(), S3Error> {
         STANDARD | REDUCED_REDUNDANCY | "" => Ok(()),
         other if TRANSITION_CLASSES.contains(&other) => Ok(()),
         other if UNSUPPORTED_CLASSES.contains(&other) => {
-            Err(S3Error::new(Code::NotImplemented).detail("Header", STORAGE_CLASS_HEADER.as_str()))
+            Err(S3Error::new(Code::NotImplemented).with_detail("Header", STORAGE_CLASS_HEADER.as_str()))
         }
-        other => Err(S3Error::new(Code::InvalidStorageClass).detail("StorageClassRequested", other)),
+        other => Err(S3Error::new(Code::InvalidStorageClass).with_detail("StorageClassRequested", other)),
     }
 }
 
@@ -70,7 +70,7 @@ pub fn check_enabled(class: &str, settings: &GatewaySettings) -> Result<(), S3Er
     if settings.storage_classes.iter().any(|enabled| enabled == class) {
         return Ok(());
     }
-    Err(S3Error::with(
+    Err(S3Error::with_message(
         Code::NotImplemented,
         format!("The storage class {class} is not enabled. The operator can enable it with --storage-class."),
     ))
@@ -92,7 +92,7 @@ pub fn from_attributes(attributes: &ObjectAttributes) -> &'static str {
 }
 
 /// Adds the storage class header to a response. Like S3, omits it for the default class.
-pub fn insert_header(headers: &mut HeaderMap, attributes: &ObjectAttributes) {
+pub fn insert_header_unless_standard(headers: &mut HeaderMap, attributes: &ObjectAttributes) {
     let class = from_attributes(attributes);
     if class != STANDARD {
         headers.insert(STORAGE_CLASS_HEADER, HeaderValue::from_static(class));
@@ -119,7 +119,7 @@ mod tests {
                 (reported, !requested.is_empty())
             );
             let mut response_headers = HeaderMap::new();
-            insert_header(&mut response_headers, &attributes);
+            insert_header_unless_standard(&mut response_headers, &attributes);
             assert_eq!(response_headers.contains_key(STORAGE_CLASS_HEADER), reported != "STANDARD");
         }
     }

@@ -78,7 +78,7 @@ impl RequestTracer {
         let mut viewers = self.0.all.write();
         if viewers.len() >= MAX_VIEWERS {
             let problem = format!("This gateway already has {MAX_VIEWERS} traces running. End one of them first.");
-            return Err(S3Error::with(Code::SlowDown, problem));
+            return Err(S3Error::with_message(Code::SlowDown, problem));
         }
         let (sender, queue) = mpsc::channel(VIEWER_QUEUE_LEN);
         let viewer = Arc::new(TraceSubscriber { filter, queue: sender, lost_count: AtomicU64::new(0) });
@@ -97,7 +97,7 @@ pub struct TraceSubscription {
 
 impl TraceSubscription {
     /// Waits for a request, and returns all that are queued. Cancel-safe.
-    pub async fn receive(&mut self) -> Vec<Arc<TracedRequest>> {
+    pub async fn receive_batch(&mut self) -> Vec<Arc<TracedRequest>> {
         let mut requests = Vec::new();
         self.queue.recv_many(&mut requests, VIEWER_QUEUE_LEN).await;
         requests
@@ -134,10 +134,10 @@ mod tests {
         for _ in 0..VIEWER_QUEUE_LEN + 5 {
             tracer.publish(traced_request("a"));
             tracer.publish(traced_request("b"));
-            assert_eq!((reading.receive().await.len(), reading.take_lost_count()), (2, 0));
+            assert_eq!((reading.receive_batch().await.len(), reading.take_lost_count()), (2, 0));
         }
         assert_eq!(
-            (stalled.receive().await.len(), stalled.take_lost_count(), stalled.take_lost_count()),
+            (stalled.receive_batch().await.len(), stalled.take_lost_count(), stalled.take_lost_count()),
             (VIEWER_QUEUE_LEN, 5, 0)
         );
     }

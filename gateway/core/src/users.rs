@@ -106,7 +106,7 @@ impl CachedAccessKey {
             // Anyone can name this key, and the status reports the missing master key itself.
             mark_client_caused();
             let message = "The secret of this access key is sealed under a master key that this server does not have.";
-            S3Error::with(Code::ServiceUnavailable, message)
+            S3Error::with_message(Code::ServiceUnavailable, message)
         })?;
         Ok(self.unsealed_secret_key.get_or_init(|| secret_key))
     }
@@ -315,13 +315,13 @@ impl UserCache {
     /// old.
     pub async fn find_access_key(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
         let find = |table: &UserIndex| table.by_access_key.get(access_key).cloned();
-        if let Some(cached_key) = self.lookup(find).await? {
+        if let Some(cached_key) = self.lookup_in_fresh_table(find).await? {
             return Ok(Some(cached_key).filter(|cached_key| cached_key.is_unexpired(now_ms())));
         }
         if !self.refresh().await {
             return Err(Code::ServiceUnavailable.into());
         }
-        Ok(self.lookup(find).await?.filter(|cached_key| cached_key.is_unexpired(now_ms())))
+        Ok(self.lookup_in_fresh_table(find).await?.filter(|cached_key| cached_key.is_unexpired(now_ms())))
     }
 
     /// Describes an access key for the logs. Returns `None` if the cached user table does not have it. Never waits.
@@ -347,7 +347,7 @@ impl UserCache {
     /// # Errors
     /// `ServiceUnavailable` if the root group is unavailable and the table is too old.
     pub(crate) async fn find_by_id(&self, id: UserId) -> Result<Option<Caller>, S3Error> {
-        self.lookup(|table| table.by_id.get(&id).cloned()).await
+        self.lookup_in_fresh_table(|table| table.by_id.get(&id).cloned()).await
     }
 
     /// Looks up a user by name, and also returns whether the user is disabled.
@@ -355,7 +355,7 @@ impl UserCache {
     /// # Errors
     /// As [`Self::find_by_id`].
     pub async fn find_by_name(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
-        self.lookup(|table| {
+        self.lookup_in_fresh_table(|table| {
             let caller = table.by_name.get(name)?;
             Some((caller.clone(), table.disabled.contains(&caller.id)))
         })
@@ -366,8 +366,8 @@ impl UserCache {
     ///
     /// # Errors
     /// As [`Self::find_by_id`], and also if there is no root user.
-    pub async fn root_user(&self) -> Result<Caller, S3Error> {
-        self.lookup(|table| table.root.clone()).await?.ok_or_else(|| Code::ServiceUnavailable.into())
+    pub async fn look_up_root_user(&self) -> Result<Caller, S3Error> {
+        self.lookup_in_fresh_table(|table| table.root.clone()).await?.ok_or_else(|| Code::ServiceUnavailable.into())
     }
 
     /// Looks up a role by name, including one that was just created.
@@ -399,11 +399,11 @@ impl UserCache {
 
     /// Looks up an entry, and on a miss refreshes the table and tries again, in case it was just created.
     async fn lookup_or_refresh<T>(&self, find: impl Fn(&UserIndex) -> Option<T> + Copy) -> Result<Option<T>, S3Error> {
-        if let Some(entry) = self.lookup(find).await? {
+        if let Some(entry) = self.lookup_in_fresh_table(find).await? {
             return Ok(Some(entry));
         }
         match self.refresh().await {
-            true => self.lookup(find).await,
+            true => self.lookup_in_fresh_table(find).await,
             false => Err(Code::ServiceUnavailable.into()),
         }
     }
@@ -417,7 +417,7 @@ impl UserCache {
         &self,
         policies: &[String],
     ) -> Result<(IdentityPolicies, Vec<String>), S3Error> {
-        self.lookup(|table| {
+        self.lookup_in_fresh_table(|table| {
             let existing_names = policies.iter().filter(|name| table.library.has_policy(name)).cloned().collect();
             (table.library.policies_for_guest(policies, &[]), existing_names)
         })
@@ -433,7 +433,7 @@ impl UserCache {
     }
 
     /// Runs `find` on a sufficiently fresh user table.
-    async fn lookup<T>(&self, find: impl Fn(&UserIndex) -> T) -> Result<T, S3Error> {
+    async fn lookup_in_fresh_table<T>(&self, find: impl Fn(&UserIndex) -> T) -> Result<T, S3Error> {
         let max_wait = {
             let state = self.poller.state.borrow();
             if let Some(table) = state.usable_table() {
@@ -489,7 +489,7 @@ async fn poll_users(client: &Client, poller: &UserPoller) {
     let mut is_logged = false;
     loop {
         let next_poll_at = Instant::now() + timer::until_next_tick(POLL_INTERVAL);
-        match poller.query_table(client).await {
+        match poller.refresh_table(client).await {
             Ok(()) => is_logged = false,
             Err(error) => {
                 poller.state.send_modify(|state| state.is_root_unresponsive = true);
@@ -506,7 +506,7 @@ async fn poll_users(client: &Client, poller: &UserPoller) {
 
 impl UserPoller {
     /// Queries the user table once and updates the state.
-    async fn query_table(&self, client: &Client) -> Result<(), S3Error> {
+    async fn refresh_table(&self, client: &Client) -> Result<(), S3Error> {
         let generation = client.map().generation.stamp();
         let mut known_epoch = u64::MAX;
         self.state.send_modify(|state| {

@@ -80,9 +80,9 @@ async fn a_user_created_elsewhere_is_known_immediately() {
         let started = Instant::now();
         assert!(is_known(&gateway, name).await);
         assert!(started.elapsed() <= MIN_QUERY_INTERVAL + Duration::from_millis(5), "{:?}", started.elapsed());
-        assert_eq!(gateway.display_name(user.id).await.unwrap(), format!("{name}'s name"));
+        assert_eq!(gateway.look_up_display_name(user.id).await.unwrap(), format!("{name}'s name"));
     }
-    assert_eq!(gateway.display_name(UserId::random()).await.unwrap(), "");
+    assert_eq!(gateway.look_up_display_name(UserId::random()).await.unwrap(), "");
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,7 +247,7 @@ async fn only_enabled_unexpired_keys_of_enabled_users_are_valid() {
     for access_key in ["GOOD", "LATER", "KEYanna"] {
         assert!(gateway.find_access_key(access_key).await.unwrap().is_none(), "{access_key}");
     }
-    assert_eq!(gateway.display_name(anna.id).await.unwrap(), "anna's name", "a disabled user still exists");
+    assert_eq!(gateway.look_up_display_name(anna.id).await.unwrap(), "anna's name", "a disabled user still exists");
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,7 +58,7 @@ impl IdleBlocks {
     }
 
     /// Keeps a block. Returns a surplus one, which is never in huge pages.
-    fn put_back(&mut self, region: BlockRegion) -> Option<BlockRegion> {
+    fn put_back_evicting_surplus(&mut self, region: BlockRegion) -> Option<BlockRegion> {
         match region {
             BlockRegion::Huge(_) => self.blocks.push_back(region),
             BlockRegion::Heap(_) => self.blocks.push_front(region),
@@ -102,7 +102,9 @@ impl Drop for BlockMemory {
     fn drop(&mut self) {
         if self.len() == FULL_BLOCK_LEN {
             // Freed after the lock is released.
-            let _surplus = IDLE_BLOCKS.lock().put_back(std::mem::replace(&mut self.0, BlockRegion::Huge(&mut [])));
+            let _surplus = IDLE_BLOCKS
+                .lock()
+                .put_back_evicting_surplus(std::mem::replace(&mut self.0, BlockRegion::Huge(&mut [])));
         }
     }
 }
@@ -116,9 +118,9 @@ mod tests {
         let mut idle = IdleBlocks::new(2 * HUGE_PAGE_LEN);
         let huge: Vec<_> = std::iter::from_fn(|| idle.take()).collect();
         assert_eq!(huge.len(), 3);
-        assert_eq!((0..5).filter_map(|_| idle.put_back(BlockRegion::Heap(Box::default()))).count(), 2);
+        assert_eq!((0..5).filter_map(|_| idle.put_back_evicting_surplus(BlockRegion::Heap(Box::default()))).count(), 2);
         for block in huge {
-            assert!(matches!(idle.put_back(block), Some(BlockRegion::Heap(_))));
+            assert!(matches!(idle.put_back_evicting_surplus(block), Some(BlockRegion::Heap(_))));
         }
         assert!((0..3).all(|_| matches!(idle.take(), Some(BlockRegion::Huge(bytes)) if bytes.len() == FULL_BLOCK_LEN)));
         assert!(idle.take().is_none());
@@ -129,7 +131,7 @@ mod tests {
         let mut idle = IdleBlocks::new(2 * HUGE_PAGE_LEN);
         for _ in 0..5 {
             let block = idle.take().unwrap();
-            assert!(idle.put_back(block).is_none());
+            assert!(idle.put_back_evicting_surplus(block).is_none());
         }
         assert_eq!(idle.untouched.len(), 2 * HUGE_PAGE_LEN - FULL_BLOCK_LEN);
     }

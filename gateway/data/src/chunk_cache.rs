@@ -82,7 +82,7 @@ struct CacheBlock {
 }
 
 impl CacheBlock {
-    fn cost(&self) -> usize {
+    fn memory_cost(&self) -> usize {
         ENTRY_OVERHEAD + self.bytes.len()
     }
 }
@@ -108,7 +108,7 @@ impl ChunkCache {
     }
 
     /// Caches a chunk that is being written, if it is shorter than [`LARGE_UPLOAD_LEN`].
-    pub(super) fn cache_upload(&self, id: ChunkId, buffers: &[Bytes]) {
+    pub(super) fn cache_upload_if_small(&self, id: ChunkId, buffers: &[Bytes]) {
         let len = buffers.iter().map(Bytes::len).sum();
         if len < LARGE_UPLOAD_LEN {
             self.insert(id, len, 0, buffers, CacheOrigin::Upload);
@@ -117,7 +117,7 @@ impl ChunkCache {
 
     /// Records that `buffers` were read from a disk, starting at byte `start` of a chunk of `chunk_len` bytes. Caches
     /// them if enough recent reads began at the same byte.
-    pub(super) fn record_miss(&self, id: ChunkId, chunk_len: u32, start: u32, buffers: &[Bytes]) {
+    pub(super) fn record_miss_and_cache_if_hot(&self, id: ChunkId, chunk_len: u32, start: u32, buffers: &[Bytes]) {
         if self.capacity == 0 {
             return;
         }
@@ -127,7 +127,7 @@ impl ChunkCache {
         let end = start + buffers.iter().map(Bytes::len).sum::<usize>();
         let mut state = self.state.lock();
         // This also marks the range's cached blocks as used, so that the others do not evict them.
-        let absent = whole_blocks(id, chunk_len, start..end).filter(|(key, _)| state.get_block(key).is_none());
+        let absent = whole_blocks(id, chunk_len, start..end).filter(|(key, _)| state.get_and_mark_used(key).is_none());
         let cost = absent.map(|(_, range)| ENTRY_OVERHEAD + range.len()).sum();
         let should_cache = cost > 0 && state.should_cache_miss(hash, cost, memory::cache_allowance(self.capacity));
         drop(state);
@@ -163,7 +163,7 @@ impl ChunkCache {
         let mut state = self.state.lock();
         let cached: Vec<Bytes> = numbers
             .clone()
-            .map(|number| state.get_block(&CacheBlockKey { id: *id, chunk_len: chunk_len as usize, number }))
+            .map(|number| state.get_and_mark_used(&CacheBlockKey { id: *id, chunk_len: chunk_len as usize, number }))
             .collect::<Option<_>>()?;
         drop(state);
         let slice_block = |(block, number): (Bytes, usize)| {
@@ -179,11 +179,11 @@ impl ChunkCache {
 
 impl ChunkCacheState {
     /// Returns a block, marks it as used, and ends its probation.
-    fn get_block(&mut self, key: &CacheBlockKey) -> Option<Bytes> {
+    fn get_and_mark_used(&mut self, key: &CacheBlockKey) -> Option<Bytes> {
         let block = self.blocks.get_mut(key)?;
         self.lru_order.remove(&block.last_used);
         if self.probation.remove(&block.last_used).is_some() {
-            self.probation_cost -= block.cost();
+            self.probation_cost -= block.memory_cost();
         }
         self.now += 1;
         block.last_used = self.now;
@@ -204,7 +204,7 @@ impl ChunkCacheState {
         let mut freed = 0;
         while freed < excess {
             let Some(victim) = victims.next() else { return false };
-            freed += victim.cost();
+            freed += victim.memory_cost();
         }
         true
     }
@@ -229,7 +229,7 @@ impl ChunkCacheState {
     fn insert(&mut self, key: CacheBlockKey, bytes: Bytes, origin: CacheOrigin, capacity: usize) {
         self.now += 1;
         let block = CacheBlock { bytes, last_used: self.now };
-        let cost = block.cost();
+        let cost = block.memory_cost();
         if cost > capacity || self.blocks.contains_key(&key) {
             return;
         }
@@ -263,9 +263,9 @@ impl ChunkCacheState {
     fn evict(&mut self, key: &CacheBlockKey) {
         let Some(block) = self.blocks.remove(key) else { return };
         self.lru_order.remove(&block.last_used);
-        self.cost -= block.cost();
+        self.cost -= block.memory_cost();
         if self.probation.remove(&block.last_used).is_some() {
-            self.probation_cost -= block.cost();
+            self.probation_cost -= block.memory_cost();
         }
     }
 }
@@ -319,9 +319,9 @@ mod tests {
     fn the_oldest_chunk_is_evicted_and_duplicates_count_once() {
         let cache = ChunkCache::new(2 * (ENTRY_OVERHEAD + 4));
         for number in [1, 2, 3, 3] {
-            cache.cache_upload(chunk_id(number), &FOUR_BYTES);
+            cache.cache_upload_if_small(chunk_id(number), &FOUR_BYTES);
         }
-        cache.cache_upload(chunk_id(4), &[vec![0; 1000].into()]);
+        cache.cache_upload_if_small(chunk_id(4), &[vec![0; 1000].into()]);
         assert_eq!(
             [1, 2, 3, 4].map(|number| cache.read_range(&chunk_id(number), 4, &(0..4)).is_some()),
             [false, true, true, false]
@@ -340,7 +340,7 @@ mod tests {
     fn a_chunk_that_keeps_being_read_outlasts_writes() {
         let cache = ChunkCache::new(3 * (ENTRY_OVERHEAD + 4));
         for number in 0..20 {
-            cache.cache_upload(chunk_id(number), &FOUR_BYTES);
+            cache.cache_upload_if_small(chunk_id(number), &FOUR_BYTES);
             assert!(cache.read_range(&chunk_id(0), 4, &(0..4)).is_some());
         }
     }
@@ -349,10 +349,10 @@ mod tests {
     fn bulk_ingest_evicts_only_uploads_that_were_never_read() {
         let cache = ChunkCache::new(16 * (ENTRY_OVERHEAD + 4));
         let is_cached = |number| cache.read_range(&chunk_id(number), 4, &(0..4)).is_some();
-        (0..24).for_each(|miss| cache.record_miss(chunk_id(miss / 2), 4, 0, &FOUR_BYTES));
-        cache.cache_upload(chunk_id(12), &FOUR_BYTES);
+        (0..24).for_each(|miss| cache.record_miss_and_cache_if_hot(chunk_id(miss / 2), 4, 0, &FOUR_BYTES));
+        cache.cache_upload_if_small(chunk_id(12), &FOUR_BYTES);
         assert!(is_cached(12));
-        (13..=255).for_each(|number| cache.cache_upload(chunk_id(number), &FOUR_BYTES));
+        (13..=255).for_each(|number| cache.cache_upload_if_small(chunk_id(number), &FOUR_BYTES));
         assert!((0..=12).all(is_cached) && !is_cached(13) && is_cached(255));
 
         let mut state = cache.state.lock();
@@ -363,10 +363,10 @@ mod tests {
     #[test]
     fn a_range_is_cached_on_its_second_miss_so_a_scan_evicts_nothing() {
         let cache = ChunkCache::new(ENTRY_OVERHEAD + 4);
-        cache.record_miss(chunk_id(0), 4, 0, &FOUR_BYTES);
+        cache.record_miss_and_cache_if_hot(chunk_id(0), 4, 0, &FOUR_BYTES);
         assert_eq!(cache.read_range(&chunk_id(0), 4, &(0..4)), None);
-        cache.record_miss(chunk_id(0), 4, 0, &FOUR_BYTES);
-        (1..=255).for_each(|number| cache.record_miss(chunk_id(number), 4, 0, &FOUR_BYTES));
+        cache.record_miss_and_cache_if_hot(chunk_id(0), 4, 0, &FOUR_BYTES);
+        (1..=255).for_each(|number| cache.record_miss_and_cache_if_hot(chunk_id(number), 4, 0, &FOUR_BYTES));
         assert_eq!(cache.read_range(&chunk_id(0), 4, &(0..4)).unwrap(), FOUR_BYTES);
     }
 
@@ -378,7 +378,7 @@ mod tests {
             if cache.read_range(&id, 4, &(0..4)).is_some() {
                 hits += 1;
             } else {
-                cache.record_miss(id, 4, 0, &FOUR_BYTES);
+                cache.record_miss_and_cache_if_hot(id, 4, 0, &FOUR_BYTES);
                 copies +=
                     usize::from(cache.state.lock().blocks.contains_key(&CacheBlockKey { id, chunk_len: 4, number: 0 }));
             }
@@ -415,20 +415,20 @@ mod tests {
         let cache = ChunkCache::new(2 * (ENTRY_OVERHEAD + CACHE_BLOCK_LEN));
         let len = 2 * CACHE_BLOCK_LEN as u32;
         let bytes = [noise(2 * CACHE_BLOCK_LEN, 1)];
-        cache.cache_upload(chunk_id(0), &bytes);
+        cache.cache_upload_if_small(chunk_id(0), &bytes);
         for _ in 0..2 * MISSES_TO_EVICT {
             assert!(cache.read_range(&chunk_id(0), len, &(0..1)).is_some());
-            cache.record_miss(chunk_id(1), len, 0, &bytes);
+            cache.record_miss_and_cache_if_hot(chunk_id(1), len, 0, &bytes);
         }
         assert!(cache.read_range(&chunk_id(0), len, &(0..len)).is_some());
-        (0..MISSES_TO_EVICT).for_each(|_| cache.record_miss(chunk_id(1), len, 0, &bytes));
+        (0..MISSES_TO_EVICT).for_each(|_| cache.record_miss_and_cache_if_hot(chunk_id(1), len, 0, &bytes));
         assert!(cache.read_range(&chunk_id(1), len, &(0..len)).is_some());
     }
 
     #[test]
     fn a_large_upload_is_not_cached() {
         let cache = ChunkCache::new(64 << 20);
-        cache.cache_upload(chunk_id(0), &[noise(LARGE_UPLOAD_LEN - 1, 1), noise(1, 1)]);
+        cache.cache_upload_if_small(chunk_id(0), &[noise(LARGE_UPLOAD_LEN - 1, 1), noise(1, 1)]);
         assert_eq!(cache.state.lock().cost, 0);
     }
 
@@ -439,7 +439,7 @@ mod tests {
         let range = 0..CACHE_BLOCK_LEN as u32;
         for (chunk_len, seed) in [(len + 16, 1), (len + 16, 1), (len, 2), (len, 2)] {
             assert!(cache.read_range(&chunk_id(0), chunk_len, &range).is_none());
-            cache.record_miss(chunk_id(0), chunk_len, 0, &[noise(CACHE_BLOCK_LEN, seed)]);
+            cache.record_miss_and_cache_if_hot(chunk_id(0), chunk_len, 0, &[noise(CACHE_BLOCK_LEN, seed)]);
         }
         assert!(cache.read_range(&chunk_id(0), len, &range).unwrap() == [noise(CACHE_BLOCK_LEN, 2)]);
     }
@@ -461,7 +461,7 @@ mod tests {
         ) {
             let cache = ChunkCache::new(1 << 20);
             let whole = noise(len, 1);
-            cache.cache_upload(chunk_id(1), &[whole.slice(..split.min(len)), whole.slice(split.min(len)..)]);
+            cache.cache_upload_if_small(chunk_id(1), &[whole.slice(..split.min(len)), whole.slice(split.min(len)..)]);
             let read = cache.read_range(&chunk_id(1), len as u32, &(start as u32..end as u32)).map(|buffers| buffers.concat());
             prop_assert!(read.as_deref() == whole.get(start..end).filter(|range| !range.is_empty()));
         }
@@ -479,7 +479,7 @@ mod tests {
                 for _ in 0..3 {
                     match cache.read_range(&chunk_id(number), len as u32, &(start as u32..end as u32)) {
                         Some(buffers) => prop_assert!(buffers.concat() == expected),
-                        None => cache.record_miss(chunk_id(number), len as u32, start as u32, &[expected.to_vec().into()]),
+                        None => cache.record_miss_and_cache_if_hot(chunk_id(number), len as u32, start as u32, &[expected.to_vec().into()]),
                     }
                 }
                 let state = cache.state.lock();

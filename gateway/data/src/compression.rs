@@ -61,10 +61,10 @@ pub(crate) struct ChunkCompressor {
 
 impl ChunkCompressor {
     /// Adds `len` bytes that are stored unchanged.
-    pub(crate) fn add_uncompressed(&mut self, len: usize) {
+    pub(crate) fn record_uncompressed_len(&mut self, len: usize) {
         (0..len)
             .step_by(COMPRESSION_FRAME_LEN)
-            .for_each(|start| self.add_frame(COMPRESSION_FRAME_LEN.min(len - start)));
+            .for_each(|start| self.record_frame_len(COMPRESSION_FRAME_LEN.min(len - start)));
     }
 
     /// Compresses a buffer in place. Returns its new length.
@@ -87,13 +87,13 @@ impl ChunkCompressor {
                 None => block.copy_within(range, end),
             }
             self.has_shrunk |= compressed.is_some();
-            self.add_frame(len);
+            self.record_frame_len(len);
             end += len;
         }
         end
     }
 
-    fn add_frame(&mut self, stored_len: usize) {
+    fn record_frame_len(&mut self, stored_len: usize) {
         self.index.extend_from_slice(&(stored_len as u32).to_le_bytes());
     }
 

@@ -56,6 +56,11 @@ impl DataKey {
 }
 
 impl DataPath {
+    #[deprecated(note = "renamed to `reserve_response_memory`")]
+    pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
+        self.reserve_response_memory(len).await
+    }
+
     #[deprecated(note = "renamed to `with_storage_rule`")]
     pub fn with_rule(&self, rule: StorageRule) -> Self {
         self.with_storage_rule(rule)

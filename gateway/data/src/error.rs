@@ -32,7 +32,7 @@ impl From<ReadError> for S3Error {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable => Code::ServiceUnavailable.into(),
-            ReadError::NotRestored => Self::with(
+            ReadError::NotRestored => Self::with_message(
                 Code::ServiceUnavailable,
                 "The object's data has not been restored from the backup yet. Try again when the restore has finished.",
             ),

@@ -174,12 +174,12 @@ impl BodyHasher {
             }
         };
         let mut others = || match sha256 {
-            Some(sha256) => {
-                parallel::run_both(&mut checksums, &mut || buffers.iter().for_each(|buffer| sha256.update(buffer)))
-            }
+            Some(sha256) => parallel::run_both_in_parallel(&mut checksums, &mut || {
+                buffers.iter().for_each(|buffer| sha256.update(buffer))
+            }),
             None => checksums(),
         };
-        parallel::run_both(&mut others, &mut || buffers.iter().for_each(|buffer| md5.update(buffer)));
+        parallel::run_both_in_parallel(&mut others, &mut || buffers.iter().for_each(|buffer| md5.update(buffer)));
     }
 
     /// Updates every hash except MD5.
@@ -316,7 +316,7 @@ impl ChunkBuilder {
 
     fn add_unchanged(&mut self, buffer: Bytes) {
         if let ChunkTransform::Compress(compressor) = &mut self.transform {
-            compressor.add_uncompressed(buffer.len());
+            compressor.record_uncompressed_len(buffer.len());
         }
         self.append(buffer);
     }
@@ -441,10 +441,10 @@ mod tests {
     use super::super::pool::{UPLOAD_BLOCK_LEN, UploadBufferBudget};
     use super::*;
 
-    async fn block_batch(mut bytes: Bytes) -> Vec<UploadBlock> {
+    async fn single_block_batch(mut bytes: Bytes) -> Vec<UploadBlock> {
         let len = bytes.len();
         let mut chunk = UploadBufferBudget::new(len, 0, Duration::ZERO).open_chunk(len, 0, StorageForm::Copies);
-        let mut block = chunk.next_block(len, false).await.unwrap();
+        let mut block = chunk.allocate_next_block(len, false).await.unwrap();
         assert_eq!(block.fill_from(&mut bytes, len), len);
         vec![block]
     }
@@ -471,9 +471,13 @@ mod tests {
                 let mut pipeline =
                     HashPipeline::new(body_hasher, transform, HashScheduler::for_cpus(cpus), SizeClass::Large);
                 assert_eq!(pipeline.scheduler.allows_parallel(UPLOAD_BLOCK_LEN), cpus > 1);
-                pipeline.submit_blocks(block_batch(body.slice(..UPLOAD_BLOCK_LEN)).await).await.unwrap();
-                let chunk =
-                    pipeline.end_chunk(block_batch(body.slice(UPLOAD_BLOCK_LEN..)).await).await.unwrap().await.unwrap();
+                pipeline.submit_blocks(single_block_batch(body.slice(..UPLOAD_BLOCK_LEN)).await).await.unwrap();
+                let chunk = pipeline
+                    .end_chunk(single_block_batch(body.slice(UPLOAD_BLOCK_LEN..)).await)
+                    .await
+                    .unwrap()
+                    .await
+                    .unwrap();
                 let BodyHashes { md5, sha256, checksum, crc64 } = pipeline.finish().await.unwrap();
                 results.push((chunk.hash, md5, sha256, checksum, crc64));
             }
@@ -497,7 +501,8 @@ mod tests {
         let mut waiting = Vec::new();
         for size in [[SizeClass::Large; 12].as_slice(), &[SizeClass::Small]].concat() {
             let mut pipeline = pipeline(&scheduler, size);
-            let mut hashed = pipeline.end_chunk(block_batch(vec![7; UPLOAD_BLOCK_LEN].into()).await).await.unwrap();
+            let mut hashed =
+                pipeline.end_chunk(single_block_batch(vec![7; UPLOAD_BLOCK_LEN].into()).await).await.unwrap();
             assert!(timeout(BLOCKED_TIMEOUT, &mut hashed).await.is_err());
             waiting.push((pipeline, hashed));
         }
@@ -516,8 +521,8 @@ mod tests {
         let scheduler = HashScheduler::for_cpus(1);
         let mut pipeline = pipeline(&scheduler, SizeClass::Small);
         let body: Bytes = (0..=2 * MAX_IN_PLACE_LEN).map(|at| (at % 251) as u8).collect();
-        let short = block_batch(body.slice(..MAX_IN_PLACE_LEN)).await;
-        let long = block_batch(body.slice(MAX_IN_PLACE_LEN..)).await;
+        let short = single_block_batch(body.slice(..MAX_IN_PLACE_LEN)).await;
+        let long = single_block_batch(body.slice(MAX_IN_PLACE_LEN..)).await;
         let held_permit = scheduler.permits.try_acquire(1).unwrap();
         pipeline.submit_blocks(short).await.unwrap();
         assert!(pipeline.is_idle(), "a short batch needs no permit");

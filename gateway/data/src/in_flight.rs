@@ -39,7 +39,7 @@ async fn await_group_repairs(client: &Client, map: &ClusterMap, group: GroupId) 
         return false;
     };
     let is_stuck = entries.first().is_some_and(|oldest| now_ms().saturating_sub(oldest.queued_ms) > STUCK_AFTER_MS);
-    !is_stuck && await_arrival(client, map, group, entries).await
+    !is_stuck && wait_for_pending_pieces(client, map, group, entries).await
 }
 
 /// Returns the chunks of a group's pending writes, or `None` if the group does not respond.
@@ -58,14 +58,15 @@ pub async fn find_overdue_chunks(
 ) -> BTreeSet<ChunkId> {
     let groups = pending.into_iter().filter(|(_, entries)| !entries.is_empty()).map(|(group, entries)| async move {
         let chunks: Vec<ChunkId> = entries.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
-        let have_arrived = timeout(ARRIVAL_TIMEOUT, await_arrival(client, map, group, entries)).await == Ok(true);
+        let have_arrived =
+            timeout(ARRIVAL_TIMEOUT, wait_for_pending_pieces(client, map, group, entries)).await == Ok(true);
         if have_arrived { Vec::new() } else { chunks }
     });
     join_all(groups).await.into_iter().flatten().collect()
 }
 
 /// Waits until the chunks are complete. Returns `false` for a backlog, or if a disk does not respond.
-async fn await_arrival(client: &Client, map: &ClusterMap, group: GroupId, entries: Vec<RepairEntry>) -> bool {
+async fn wait_for_pending_pieces(client: &Client, map: &ClusterMap, group: GroupId, entries: Vec<RepairEntry>) -> bool {
     if entries.len() >= BACKLOG_THRESHOLD as usize {
         return false;
     }
@@ -100,8 +101,9 @@ async fn await_arrival_in_any_form(
             return false;
         }
         let mut locations = chunks.into_iter().zip(&located);
-        queued
-            .retain(|entry| !locations.next().is_some_and(|(chunk, located)| is_complete(map, chunk, entry, located)));
+        queued.retain(|entry| {
+            !locations.next().is_some_and(|(chunk, located)| has_all_assigned_pieces(map, chunk, entry, located))
+        });
         if queued.is_empty() {
             return true;
         }
@@ -110,8 +112,8 @@ async fn await_arrival_in_any_form(
 }
 
 /// Returns whether, in one of the current forms, each assigned disk that accepts chunks has a good piece.
-fn is_complete(map: &ClusterMap, chunk: ChunkId, entry: &RepairEntry, located: &LocatedPieces) -> bool {
-    map.layout.current_tables().any(|(form, table)| {
+fn has_all_assigned_pieces(map: &ClusterMap, chunk: ChunkId, entry: &RepairEntry, located: &LocatedPieces) -> bool {
+    map.layout.tables_for_new_pieces().any(|(form, table)| {
         let has_piece = |disk: DiskId, position: usize| {
             let piece = chunk.piece_id(form, position).and_then(|id| located.piece_on(disk, id));
             piece.is_some_and(|piece| {
@@ -135,7 +137,7 @@ async fn await_arrival_on_disk(
     assigned_disk: DiskId,
     mut queued: Vec<RepairEntry>,
 ) -> bool {
-    let Some(disk) = client.repair_disk(assigned_disk) else { return false };
+    let Some(disk) = client.repair_service(assigned_disk) else { return false };
     loop {
         let chunks = queued.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
         let Ok(mut stats) = disk.stat(chunks).await.map(Vec::into_iter) else { return false };
@@ -156,7 +158,7 @@ fn is_trusted_copy(entry: &RepairEntry, assigned_disk: DiskId, stat: ChunkCopySt
 #[cfg(test)]
 mod tests {
     use cairn_storage_api::status::PieceStat;
-    use cairn_storage_testing::fixtures::{disk, erasure_coded_map};
+    use cairn_storage_testing::fixtures::{disk_id, erasure_coded_map};
 
     use super::*;
 
@@ -164,15 +166,15 @@ mod tests {
     fn a_queued_chunk_has_arrived_once_one_form_is_complete() {
         let map = erasure_coded_map();
         let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
-        let entry = RepairEntry { hash: chunk.hash, queued_ms: 0, known: vec![disk(0)] };
+        let entry = RepairEntry { hash: chunk.hash, queued_ms: 0, known: vec![disk_id(0)] };
         let arrived = |shards: u8, copies: u8| {
             let piece = |form: StorageForm, at: u8| {
                 let id = chunk.piece_id(form, at.into()).unwrap();
-                (disk(at), PieceStat { id, len: 1, stored_ms: 0, touched_ms: 0, is_marked: false })
+                (disk_id(at), PieceStat { id, len: 1, stored_ms: 0, touched_ms: 0, is_marked: false })
             };
             let shards = (0..shards).map(|at| piece(map.layout.redundancy, at));
             let pieces = shards.chain((0..copies).map(|at| piece(StorageForm::Copies, at))).collect();
-            is_complete(&map, chunk, &entry, &LocatedPieces { pieces, unreachable: Vec::new() })
+            has_all_assigned_pieces(&map, chunk, &entry, &LocatedPieces { pieces, unreachable: Vec::new() })
         };
         assert_eq!([arrived(6, 0), arrived(0, 3), arrived(5, 2), arrived(0, 0)], [true, true, false, false]);
     }

@@ -49,11 +49,10 @@ impl IncomingBody {
             PayloadEncoding::Chunked(_) => headers.get(DECODED_LENGTH),
         };
         let length = length.ok_or(Code::MissingContentLength)?;
-        let length = length
-            .to_str()
-            .ok()
-            .and_then(|text| text.trim().parse().ok())
-            .ok_or_else(|| S3Error::with(Code::InvalidRequest, "The length of the body is not a number."))?;
+        let length =
+            length.to_str().ok().and_then(|text| text.trim().parse().ok()).ok_or_else(|| {
+                S3Error::with_message(Code::InvalidRequest, "The length of the body is not a number.")
+            })?;
         Self::new(headers, payload, body, length)
     }
 
@@ -157,7 +156,7 @@ impl BodySource {
                 }
                 let Some(raw) = next_data(body).await? else { return Ok(None) };
                 let mut decoded = Vec::new();
-                decoder.push(raw, &mut decoded)?;
+                decoder.decode_into(raw, &mut decoded)?;
                 ready.extend(decoded);
             },
             Self::Stream(stream) => stream.next().await.transpose(),
@@ -168,7 +167,7 @@ impl BodySource {
     pub(super) fn into_trailers(self) -> Result<HeaderMap, S3Error> {
         match self {
             Self::Plain(_) | Self::Stream(_) => Ok(HeaderMap::new()),
-            Self::Chunked { decoder, .. } => Ok(decoder.finish()?),
+            Self::Chunked { decoder, .. } => Ok(decoder.finish_and_verify_trailers()?),
         }
     }
 
@@ -213,7 +212,7 @@ impl BodySpec {
             return Err(Code::XAmzContentSHA256Mismatch.into());
         }
         if self.md5.is_some_and(|md5| md5 != hashes.md5) {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::BadDigest,
                 "The Content-MD5 you specified did not match what we received.",
             ));

@@ -1,4 +1,4 @@
-use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, sign_headers};
+use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, build_signature_headers};
 use cairn_gateway_protocol::auth::{ParsedAuth, RequestHead, SignatureRules, parse_authentication};
 use cairn_gateway_protocol::checksum;
 use http::{HeaderValue, Method};
@@ -20,7 +20,8 @@ fn chunked_body(decoded: usize, body: Vec<u8>) -> IncomingBody {
     let rules = SignatureRules::for_s3("us-east-1");
     let unsigned = RequestToSign { method: &Method::PUT, raw_path: "/b/k", raw_query: "", headers: &headers };
     let credentials = SigningCredentials { access_key: "key", secret_key: "secret" };
-    let added = sign_headers(&unsigned, "STREAMING-UNSIGNED-PAYLOAD-TRAILER", credentials, &rules, NOW).unwrap();
+    let added =
+        build_signature_headers(&unsigned, "STREAMING-UNSIGNED-PAYLOAD-TRAILER", credentials, &rules, NOW).unwrap();
     headers.extend(added);
     let head =
         RequestHead { method: &Method::PUT, raw_path: "/b/k", raw_query: "", headers: &headers, bucket_of_host: "" };
@@ -48,7 +49,7 @@ async fn a_chunked_body_is_stored_without_framing_and_verified_by_its_trailer() 
     for length in [1, 5_000, 16_385, 200_000] {
         let bytes: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
         let correct_checksum = checksum::compute(checksum::ALGORITHMS[0], &bytes);
-        let encoded_checksum = checksum::encode_checksum(&correct_checksum, None);
+        let encoded_checksum = checksum::format_checksum_base64(&correct_checksum, None);
         let stored = data_path
             .store_body(GROUP, chunked_body(length, encode_aws_chunked(&bytes, &encoded_checksum)))
             .await

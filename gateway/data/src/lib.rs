@@ -159,7 +159,7 @@ impl DataPath {
         incoming: IncomingBody,
     ) -> Result<(UploadedBody, PartDigests), S3Error> {
         let (source, spec) = incoming.into_source_and_spec();
-        self.store_source(group, source, spec).await
+        self.store_body_from_source(group, source, spec).await
     }
 
     /// Like [`Self::store_with_digests`], but the caller waits for the pieces beyond the quorum after its commit.
@@ -173,7 +173,7 @@ impl DataPath {
     }
 
     /// Boxed, so that each calling crate does not compile the write path again.
-    fn store_source(
+    fn store_body_from_source(
         &self,
         group: GroupId,
         source: BodySource,
@@ -196,7 +196,7 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<UploadedBody, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
-        self.store_source(group, BodySource::Stream(stream.boxed()), spec).await.map(|(stored, _)| stored)
+        self.store_body_from_source(group, BodySource::Stream(stream.boxed()), spec).await.map(|(stored, _)| stored)
     }
 
     /// Like [`Self::store_stream`] for a part, which is never inline. Also returns the part's digests.
@@ -209,7 +209,7 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<(UploadedBody, PartDigests), S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline: false, key };
-        self.store_source(group, BodySource::Stream(stream.boxed()), spec).await
+        self.store_body_from_source(group, BodySource::Stream(stream.boxed()), spec).await
     }
 
     /// Stores the `len` bytes of a chunk from a backup unchanged, as copies or shards, and replaces damaged pieces of
@@ -254,21 +254,24 @@ impl DataPath {
     /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
     /// connection. When memory is scarce, the body waits for each frame to be dropped before it yields the next.
     pub async fn open_response_body(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
-        Ok(ObjectReadStream::new(self.shared.reader.clone(), group, plan).into_body().await?)
+        Ok(ObjectReadStream::new(self.shared.reader.clone(), group, plan).prefetch_into_body().await?)
     }
 
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
-    pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
+    pub async fn reserve_response_memory(&self, len: u64) -> Option<ResponseReservation> {
         self.shared
             .response_budget
-            .reserve_buffered(len, ResponseClass::for_len(len), self.shared.settings.pool_wait)
+            .reserve_for_buffered_response(len, ResponseClass::for_len(len), self.shared.settings.pool_wait)
             .await
     }
 
-    /// Like [`Self::reserve_response`], for a backup's data. A slow backup then delays no other response.
+    /// Like [`Self::reserve_response_memory`], for a backup's data. A slow backup then delays no other response.
     pub async fn reserve_backup_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.shared.response_budget.reserve_buffered(len, ResponseClass::Backup, self.shared.settings.pool_wait).await
+        self.shared
+            .response_budget
+            .reserve_for_buffered_response(len, ResponseClass::Backup, self.shared.settings.pool_wait)
+            .await
     }
 
     /// Protects the chunks of a stored body, if it has any, from early garbage collection while its commit is delayed.

@@ -92,7 +92,7 @@ impl GcProtector {
 
     pub(crate) fn protect(self: &Arc<Self>, group: GroupId, transfer: ProtectedTransfer) -> GcProtection {
         let now = Instant::now();
-        let id = self.update_group(group, |group| {
+        let id = self.update_group_with_renewer(group, |group| {
             group.next_id += 1;
             group.transfers.insert(group.next_id, (now, transfer));
             group.next_id
@@ -101,7 +101,7 @@ impl GcProtector {
     }
 
     pub(crate) fn protect_restored(self: &Arc<Self>, id: ChunkId, chunk: TouchTarget) {
-        self.update_group(id.group, |group| {
+        self.update_group_with_renewer(id.group, |group| {
             let mut chunks = group.restored_chunks.take().map(|restored| restored.by_hash).unwrap_or_default();
             if chunks.len() >= MAX_RESTORED_CHUNKS {
                 chunks.pop_first();
@@ -122,7 +122,11 @@ impl GcProtector {
         }
     }
 
-    fn update_group<T>(self: &Arc<Self>, group: GroupId, change: impl FnOnce(&mut GroupTransfers) -> T) -> T {
+    fn update_group_with_renewer<T>(
+        self: &Arc<Self>,
+        group: GroupId,
+        change: impl FnOnce(&mut GroupTransfers) -> T,
+    ) -> T {
         change(self.groups.lock().entry(group).or_insert_with(|| {
             tasks::TRANSFER_PROTECTION.spawn((Arc::downgrade(self), group), |(protector, group)| async move {
                 let mut renewals = JoinSet::new();
@@ -172,7 +176,7 @@ impl GcProtector {
                 && self
                     .writer
                     .gc_rounds
-                    .fetch_state(group, Vec::new())
+                    .fetch_and_cache_state(group, Vec::new())
                     .await
                     .ok()
                     .is_none_or(|state| state.rounds.is_active())
@@ -184,7 +188,7 @@ impl GcProtector {
     }
 
     async fn hold_manifests(&self, group: GroupId, manifests: &[ManifestId]) {
-        let Ok(state) = self.writer.gc_rounds.fetch_state(group, manifests.to_vec()).await else { return };
+        let Ok(state) = self.writer.gc_rounds.fetch_and_cache_state(group, manifests.to_vec()).await else { return };
         // An append makes a manifest part of another. It never shows as deleted then, but goes with that one.
         let manifests = if state.rounds.is_active() { manifests.to_vec() } else { state.deleted };
         let count = manifests.len() as u64;
@@ -206,7 +210,7 @@ impl GcProtector {
                 }
             }
         }
-        chunks.extend(bodies.iter().flat_map(|body| self.writer.touch_targets(id, body)));
+        chunks.extend(bodies.iter().flat_map(|body| self.writer.build_touch_targets(id, body)));
         chunks
     }
 }

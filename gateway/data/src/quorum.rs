@@ -45,7 +45,7 @@ impl<'a> WriteQuorum<'a> {
         // A node that is temporarily out is still a member, so the durability guarantee does not weaken.
         let members = map.count_nodes_up_to_three(&[DiskState::Active, DiskState::Out]);
         let needs_two_nodes = members > 2 || map.count_nodes_up_to_three(&[DiskState::Active]) > 1;
-        let needs_two_disks = needs_two_nodes || map.copy_count() > 1;
+        let needs_two_disks = needs_two_nodes || map.achievable_copy_count() > 1;
         let one_failure = FailureTolerance { disks: needs_two_disks.into(), nodes: needs_two_nodes.into(), racks: 0 };
         let fallback = if members == 2 { FailureTolerance { nodes: 0, ..one_failure } } else { one_failure };
         let sufficient = if map.layout.failures > 1 { promised_at_least(one_failure) } else { one_failure };

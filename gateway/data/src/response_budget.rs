@@ -61,17 +61,17 @@ struct ResponseShareBudget {
 }
 
 impl ResponseShareBudget {
-    fn metered(total: usize) -> Self {
+    fn new_metered(total: usize) -> Self {
         Self { permits: memory::metered_semaphore(MemoryPart::Responses, total, 1), total }
     }
 
-    fn available(&self) -> usize {
+    fn available_bytes(&self) -> usize {
         self.permits.available_permits()
     }
 
     /// Takes `bytes` if that leaves `min_free` bytes free.
     fn try_reserve(&self, bytes: usize, min_free: usize) -> Option<BudgetPermit> {
-        if self.available() < min_free.saturating_add(bytes) {
+        if self.available_bytes() < min_free.saturating_add(bytes) {
             return None;
         }
         self.permits.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
@@ -105,7 +105,7 @@ impl ResponseBudget {
     /// Creates a budget of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
-        let share = |thirty_seconds| ResponseShareBudget::metered(capacity / 32 * thirty_seconds);
+        let share = |thirty_seconds| ResponseShareBudget::new_metered(capacity / 32 * thirty_seconds);
         let shared = share(22);
         let long_frames = share(4);
         let degraded = share(3);
@@ -126,12 +126,12 @@ impl ResponseBudget {
 
     /// Returns the bytes that consumers currently leave to all reads together.
     pub(super) fn read_capacity(&self) -> usize {
-        self.reads_and_frames.total - (self.consumer_held.total - self.consumer_held.available())
+        self.reads_and_frames.total - (self.consumer_held.total - self.consumer_held.available_bytes())
     }
 
     /// Whether reads hold so much that unused ones should be discarded early.
     pub(super) fn is_memory_low(&self) -> bool {
-        self.reads_and_frames.available() < self.read_capacity() / 2
+        self.reads_and_frames.available_bytes() < self.read_capacity() / 2
     }
 
     /// Reserves memory for a read, if enough stays free for more urgent ones. `is_ahead` is false if the consumer is
@@ -161,7 +161,7 @@ impl ResponseBudget {
     }
 
     pub(super) fn can_afford_long_frame(&self, pace: ConsumerPace) -> bool {
-        self.long_frames.available() >= self.long_frame_floor(pace) + BUFFER_LEN
+        self.long_frames.available_bytes() >= self.long_frame_floor(pace) + BUFFER_LEN
     }
 
     /// Reserves memory for a long frame of `len` bytes, which may keep a whole buffer alive.
@@ -178,8 +178,8 @@ impl ResponseBudget {
         max_wait: Duration,
     ) -> Option<BudgetPermit> {
         // A new consumer may never read, so among many its frame leaves space for many more like it.
-        let free_share =
-            self.consumer_held.available() / if pace == ConsumerPace::Unknown && stream_count > 32 { 512 } else { 32 };
+        let free_share = self.consumer_held.available_bytes()
+            / if pace == ConsumerPace::Unknown && stream_count > 32 { 512 } else { 32 };
         let len = free_share
             .min(self.consumer_held.total / 8 * 7 / stream_count.max(1))
             .clamp(MIN_FRAME_LEN, CHECKSUM_BLOCK_LEN);
@@ -203,7 +203,7 @@ impl ResponseBudget {
     }
 
     /// Reserves `len` bytes for a response that is already in memory. Returns `None` on timeout, or if too many wait.
-    pub(super) async fn reserve_buffered(
+    pub(super) async fn reserve_for_buffered_response(
         &self,
         len: u64,
         class: ResponseClass,
@@ -225,7 +225,7 @@ impl ResponseBudget {
     /// Returns the bytes that reads and frames hold.
     #[cfg(test)]
     pub(super) fn used_bytes(&self) -> usize {
-        [&self.reads_and_frames, &self.long_frames].iter().map(|limit| limit.total - limit.available()).sum()
+        [&self.reads_and_frames, &self.long_frames].iter().map(|limit| limit.total - limit.available_bytes()).sum()
     }
 }
 
@@ -271,14 +271,15 @@ mod tests {
     const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
     fn exhaust_budget(budget: &ResponseBudget, len: u64, class: ResponseClass) -> Vec<ResponseReservation> {
-        std::iter::from_fn(|| budget.reserve_buffered(len, class, LONG_TIMEOUT).now_or_never().flatten()).collect()
+        std::iter::from_fn(|| budget.reserve_for_buffered_response(len, class, LONG_TIMEOUT).now_or_never().flatten())
+            .collect()
     }
 
     #[tokio::test]
     async fn a_reservation_is_released_with_the_last_reference() {
         let budget = ResponseBudget::new(16 << 20);
         let rest = budget
-            .reserve_buffered(1_000, ResponseClass::Small, LONG_TIMEOUT)
+            .reserve_for_buffered_response(1_000, ResponseClass::Small, LONG_TIMEOUT)
             .await
             .unwrap()
             .attach_to(Bytes::from_static(b"def"))
@@ -303,11 +304,18 @@ mod tests {
     async fn few_buffered_responses_wait_and_the_rest_are_rejected_immediately() {
         let budget = ResponseBudget::new(32 << 20);
         let held = exhaust_budget(&budget, 100_000, ResponseClass::Small);
-        let waiting = (0..MAX_BUFFERED_WAITERS)
-            .map(async |_| budget.reserve_buffered(100_000, ResponseClass::Small, LONG_TIMEOUT).await.is_some());
+        let waiting = (0..MAX_BUFFERED_WAITERS).map(async |_| {
+            budget.reserve_for_buffered_response(100_000, ResponseClass::Small, LONG_TIMEOUT).await.is_some()
+        });
         let mut waiting = futures::future::join_all(waiting);
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(budget.reserve_buffered(100_000, ResponseClass::Small, LONG_TIMEOUT).now_or_never().unwrap().is_none());
+        assert!(
+            budget
+                .reserve_for_buffered_response(100_000, ResponseClass::Small, LONG_TIMEOUT)
+                .now_or_never()
+                .unwrap()
+                .is_none()
+        );
         drop(held);
         assert_eq!(waiting.await, [true; MAX_BUFFERED_WAITERS]);
     }

@@ -21,12 +21,13 @@ pub(crate) async fn restore_chunk(
     bytes: impl Stream<Item = Result<Bytes, S3Error>>,
 ) -> Result<bool, S3Error> {
     let stored_len = u32::try_from(len).ok().filter(|_| (1..=MAX_CHUNK_LEN).contains(&len));
-    let stored_len = stored_len
-        .ok_or_else(|| S3Error::with(Code::InvalidArgument, format!("A chunk has 1 to {MAX_CHUNK_LEN} bytes.")))?;
+    let stored_len = stored_len.ok_or_else(|| {
+        S3Error::with_message(Code::InvalidArgument, format!("A chunk has 1 to {MAX_CHUNK_LEN} bytes."))
+    })?;
     let form = shared.client.map().layout.form_for(stored_len);
     let mut allocator = shared.upload_budget.open_chunk(len, len, form);
     let buffers = read_into_blocks(shared, &mut allocator, len, bytes).await?;
-    let parity = allocator.close();
+    let parity = allocator.into_parity_reservation();
     let hashing = runtime::spawn_blocking(move || {
         let mut hasher = blake3::Hasher::new();
         for buffer in &buffers {
@@ -36,11 +37,12 @@ pub(crate) async fn restore_chunk(
     });
     let (hash, buffers) = hashing.await.map_err(|_| Code::InternalError)?;
     if hash != id.hash {
-        return Err(S3Error::with(Code::BadDigest, format!("The bytes do not have the hash of chunk {id}.")));
+        return Err(S3Error::with_message(Code::BadDigest, format!("The bytes do not have the hash of chunk {id}.")));
     }
     let written_chunk = shared.writer.write_chunk(id, buffers, stored_len, parity, tokio::time::Instant::now()).await?;
-    shared.protector.protect_restored(id, written_chunk.touch_target());
-    let body = shared.writer.finish_body(vec![written_chunk], shared.settings.disk_timeout).await?.body;
+    shared.protector.protect_restored(id, written_chunk.to_touch_target());
+    let body =
+        shared.writer.await_stragglers_and_build_body(vec![written_chunk], shared.settings.disk_timeout).await?.body;
     let NewBody::Chunks { acknowledged, homes: assigned, .. } = body else { return Err(Code::InternalError.into()) };
     Ok(acknowledged.iter().zip(&assigned).all(|(acknowledged, assigned)| acknowledged & assigned == *assigned))
 }
@@ -63,7 +65,8 @@ async fn read_into_blocks(
                 Some(block) => {
                     block.fill_from(&mut buffer, len);
                 }
-                None => blocks.push(allocator.next_block(UPLOAD_BLOCK_LEN, false).await.map_err(|_| Code::SlowDown)?),
+                None => blocks
+                    .push(allocator.allocate_next_block(UPLOAD_BLOCK_LEN, false).await.map_err(|_| Code::SlowDown)?),
             }
         }
     }

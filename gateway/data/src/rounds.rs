@@ -23,7 +23,7 @@ impl GcRoundCache {
     }
 
     /// Queries a group's state, and which of `manifests` are deleted.
-    pub(crate) async fn fetch_state(
+    pub(crate) async fn fetch_and_cache_state(
         &self,
         group: GroupId,
         manifests: Vec<ManifestId>,

@@ -85,14 +85,14 @@ impl FreeSpaceWaiter {
                 }
                 let message = "The disks are full, and garbage collection has not freed enough yet. Please try again. If \
                                this continues, `cairn status` shows what holds the space, and how to free it.";
-                return Err(S3Error::with(Code::SlowDown, message));
+                return Err(S3Error::with_message(Code::SlowDown, message));
             }
             sleep(RETRY_DELAY).await;
             Ok(())
         })
     }
 
-    async fn announce_abandoned(&self, group: GroupId) {
+    async fn request_sweep_if_abandoned(&self, group: GroupId) {
         let abandoned = self.abandoned.lock().remove(&group);
         if abandoned.is_some_and(|at| at.elapsed() < ABANDONED_UPLOAD_TTL) && self.client.level() >= ClusterLevel::V6 {
             // If this fails, writes are refused until the sweep, instead of waiting for it.
@@ -109,8 +109,8 @@ impl FreeSpaceWaiter {
             let collecting = join_all(groups.into_iter().map(|group| async move {
                 let previous_round = recent.and_then(|check| check.collecting.get(&group).copied());
                 let state = async {
-                    self.announce_abandoned(group).await;
-                    self.rounds.fetch_state(group, Vec::new()).await
+                    self.request_sweep_if_abandoned(group).await;
+                    self.rounds.fetch_and_cache_state(group, Vec::new()).await
                 };
                 let Ok(Ok(state)) = timeout(CHECK_TIMEOUT, state).await else {
                     return Some((group, previous_round?));

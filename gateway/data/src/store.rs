@@ -84,7 +84,9 @@ pub(crate) async fn store_body(
         let body;
         match commit_timing {
             _ if size == 0 => body = DescribedBody::without_chunks(NewBody::Empty),
-            CommitTiming::AfterAllPieces => body = shared.writer.finish_body(written, min_wait).await?,
+            CommitTiming::AfterAllPieces => {
+                body = shared.writer.await_stragglers_and_build_body(written, min_wait).await?
+            }
             CommitTiming::AtQuorum => (body, pending) = shared.writer.finish_body_at_quorum(written, min_wait).await?,
         }
         (hashes, size, body)
@@ -129,7 +131,7 @@ fn body_too_long_error(is_exact: bool) -> S3Error {
     if !is_exact {
         return Code::EntityTooLarge.into();
     }
-    S3Error::with(Code::IncompleteBody, "The request body is longer than the length declared in its headers.")
+    S3Error::with_message(Code::IncompleteBody, "The request body is longer than the length declared in its headers.")
 }
 
 /// Returns the next chunk's length in bytes, at most `max_chunk_len`, given the `remaining` bytes and the `chunk_count`
@@ -276,7 +278,7 @@ impl BodyChunker {
             return Err(Code::IncompleteBody.into());
         }
         // A chunk is still open if the body was shorter than its upper bound.
-        self.end_chunk().await
+        self.end_chunk_and_start_write().await
     }
 
     /// Returns the next bytes from the source. Ends the open chunk if the pool evicts it meanwhile.
@@ -298,7 +300,7 @@ impl BodyChunker {
     async fn end_evicted_chunk(&mut self) -> Result<(), S3Error> {
         metrics::counter!("cairn_stalled_chunks_total").increment(1);
         self.was_evicted = true;
-        self.end_chunk().await
+        self.end_chunk_and_start_write().await
     }
 
     /// Moves bytes from the front of `buffer` into the open chunk, at most to the end of a block. If the chunk then
@@ -321,7 +323,7 @@ impl BodyChunker {
                 } else {
                     self.short_block_len
                 };
-                match chunk.allocator.next_block(len, self.is_encrypted).await {
+                match chunk.allocator.allocate_next_block(len, self.is_encrypted).await {
                     Ok(block) => chunk.block.insert(block),
                     Err(NextBlockError::Evicted) => return self.end_evicted_chunk().await.map(|()| Bytes::new()),
                     Err(NextBlockError::TimedOut) => return Err(Code::SlowDown.into()),
@@ -341,7 +343,7 @@ impl BodyChunker {
             self.unhashed.extend(chunk.block.take());
         }
         if is_complete {
-            self.end_chunk().await?;
+            self.end_chunk_and_start_write().await?;
         } else if is_full && self.pipeline.is_idle() && !self.writes.is_backed_up()? {
             self.pipeline.submit_blocks(std::mem::take(&mut self.unhashed)).await?;
         }
@@ -369,9 +371,9 @@ impl BodyChunker {
     }
 
     /// Ends the open chunk and starts writing it.
-    async fn end_chunk(&mut self) -> Result<(), S3Error> {
+    async fn end_chunk_and_start_write(&mut self) -> Result<(), S3Error> {
         let Some(OpenChunk { block, allocator, filled, .. }) = self.current_chunk.take() else { return Ok(()) };
-        let parity = allocator.close();
+        let parity = allocator.into_parity_reservation();
         if let Some(mut block) = block {
             block.truncate(block.as_ref().len());
             self.unhashed.push(block);
@@ -472,10 +474,10 @@ impl ChunkWrites {
             let HashedChunk { hash, buffers, is_compressed } = hashed_chunk.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
             if !shared.upload_budget.is_contended() {
-                shared.reader.chunk_cache.cache_upload(id, &buffers);
+                shared.reader.chunk_cache.cache_upload_if_small(id, &buffers);
             }
             let written = shared.writer.write_chunk(id, buffers, length, parity, upload_started).await?;
-            protection.add_chunk(written.touch_target());
+            protection.add_chunk(written.to_touch_target());
             Ok((chunk_index, if is_compressed { written.into_compressed() } else { written }))
         }));
         Ok(())

@@ -10,9 +10,9 @@ impl EventTargets {
         self.start_delivery(client);
     }
 
-    #[deprecated(note = "renamed to `resolve_arn`")]
+    #[deprecated(note = "renamed to `target_name_for_arn`")]
     pub fn target(&self, arn: &str) -> Result<String, &'static str> {
-        self.resolve_arn(arn)
+        self.target_name_for_arn(arn)
     }
 
     #[deprecated(note = "renamed to `wake_delivery`")]

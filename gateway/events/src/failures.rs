@@ -39,7 +39,7 @@ impl KeyFailures {
     }
 
     /// Returns whether the retry delay of `key` has passed.
-    pub(super) fn is_due(&self, key: &EventObjectKey, now: Instant) -> bool {
+    pub(super) fn is_retry_due(&self, key: &EventObjectKey, now: Instant) -> bool {
         self.0.get(key).is_none_or(|failure| now >= failure.round_started + failure.delay)
     }
 
@@ -48,7 +48,7 @@ impl KeyFailures {
     }
 
     /// Records that an event of `key` failed in the delivery round that started at `round_started`.
-    pub(super) fn record(&mut self, key: EventObjectKey, kind: CallFailureKind, round_started: Instant) {
+    pub(super) fn record_and_back_off(&mut self, key: EventObjectKey, kind: CallFailureKind, round_started: Instant) {
         let failure = self.0.entry(key).or_insert(KeyRetry { round_started, delay: Duration::ZERO });
         failure.round_started = round_started;
         // Throttling pauses all keys, and says nothing about this one.
@@ -69,9 +69,9 @@ mod tests {
         let mut failures = KeyFailures::default();
         let is_tried = |second: &u64| {
             let now = start + Duration::from_secs(*second);
-            let is_due = failures.is_due(&key, now);
+            let is_due = failures.is_retry_due(&key, now);
             if is_due {
-                failures.record(key.clone(), kind, now);
+                failures.record_and_back_off(key.clone(), kind, now);
             }
             is_due
         };

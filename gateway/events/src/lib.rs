@@ -72,7 +72,7 @@ impl EventTargets {
     ///
     /// # Errors
     /// S3's error message for a malformed ARN or an unknown destination.
-    pub fn resolve_arn(&self, arn: &str) -> Result<String, &'static str> {
+    pub fn target_name_for_arn(&self, arn: &str) -> Result<String, &'static str> {
         let parts: Vec<&str> = arn.split(':').collect();
         let ["arn", "cairn" | "minio", "sqs" | "sns" | "lambda", _, name, kind] = parts[..] else {
             return Err("The ARN is not well formed");
@@ -127,14 +127,14 @@ mod tests {
             "arn:minio:sqs::primary:webhook",
             "arn:cairn:lambda::primary:webhook",
         ] {
-            assert_eq!(events.resolve_arn(arn).as_deref(), Ok("primary:webhook"), "{arn}");
+            assert_eq!(events.target_name_for_arn(arn).as_deref(), Ok("primary:webhook"), "{arn}");
         }
         for arn in ["arn:cairn:sqs::other:webhook", "arn:cairn:sqs::primary:kafka"] {
-            assert!(events.resolve_arn(arn).unwrap_err().starts_with("Unable"), "{arn}");
+            assert!(events.target_name_for_arn(arn).unwrap_err().starts_with("Unable"), "{arn}");
         }
         for arn in ["", "arn:aws:sqs:us-east-1:1:primary", "arn:cairn:sqs::primary:webhook:more"] {
-            assert!(events.resolve_arn(arn).unwrap_err().ends_with("not well formed"), "{arn}");
+            assert!(events.target_name_for_arn(arn).unwrap_err().ends_with("not well formed"), "{arn}");
         }
-        assert!(EventTargets::default().resolve_arn("arn:cairn:sqs::primary:webhook").is_err());
+        assert!(EventTargets::default().target_name_for_arn("arn:cairn:sqs::primary:webhook").is_err());
     }
 }

@@ -4,7 +4,7 @@
 //! Source: the S3 User Guide, "Event message structure".
 
 use cairn_gateway_protocol::attributes::{self, minio_header_case};
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::format_rfc_3339;
 use cairn_storage_api::meta::record::{BucketEvent, EventKind};
 use http::{HeaderMap, header};
@@ -61,7 +61,7 @@ fn encode_envelope(event: &EventNotification, record: &Value) -> Vec<u8> {
 fn s3_record(event: &EventNotification) -> Value {
     let BucketEvent { bucket, author, .. } = &**event;
     let mut key = String::new();
-    url_encode(&mut key, &event.key);
+    push_url_encoded(&mut key, &event.key);
     let mut object = json!({
         // Form encoding. A literal percent sign is escaped, so `%20` always stands for a space.
         "key": key.replace("%20", "+"),

@@ -58,12 +58,12 @@ impl EventNotification {
                 .filter(|record| record.attributes.label(VersionLabel::Encryption).is_none())
         };
         let record = timeout(METADATA_LOOKUP_TIMEOUT, lookup).await.ok().flatten();
-        Self::with_record(event, record)
+        Self::with_record_if_matching(event, record)
     }
 
     /// Builds a notification with the attributes of the object version `record`. They are left out if that version was
     /// written after the event, or if its size differs from the event's.
-    pub fn with_record(event: BucketEvent, record: Option<VersionRecord>) -> Self {
+    pub fn with_record_if_matching(event: BucketEvent, record: Option<VersionRecord>) -> Self {
         let event_position = (event.place.log_index, event.place.position);
         let record = record.filter(|record| {
             (record.version.log_index, record.version.position) <= event_position

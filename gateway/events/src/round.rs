@@ -58,7 +58,7 @@ impl<'a> DeliveryRound<'a> {
 
     pub(crate) fn fail_event(&mut self, key: EventObjectKey, failure: CallFailure) {
         let is_first_failure = self.progress.failures.last_failed_round(&key).is_none();
-        self.progress.failures.record(key.clone(), failure.kind, self.started);
+        self.progress.failures.record_and_back_off(key.clone(), failure.kind, self.started);
         self.failed.push(FailedEvent { key, failure, is_first_failure });
     }
 

@@ -214,7 +214,7 @@ impl EventRoute {
     /// Sends one batch, in order within each object key, and records the results in `progress`.
     async fn send_batch(&mut self, batch: Vec<BucketEvent>) -> PassOutcome {
         let started = Instant::now();
-        let keys = self.due_keys(batch, started);
+        let keys = self.prune_and_select_due_keys(batch, started);
         let shared_round = Mutex::new(DeliveryRound::new(started, &mut self.progress));
         let round = &shared_round;
         let target = &*self.target;
@@ -262,7 +262,11 @@ impl EventRoute {
     }
 
     /// Groups a batch's unfinished events by object key, and returns the keys that are due, in the order of sending.
-    fn due_keys(&mut self, batch: Vec<BucketEvent>, now: Instant) -> Vec<(EventObjectKey, Vec<BucketEvent>)> {
+    fn prune_and_select_due_keys(
+        &mut self,
+        batch: Vec<BucketEvent>,
+        now: Instant,
+    ) -> Vec<(EventObjectKey, Vec<BucketEvent>)> {
         let DeliveryProgress { finished, failures, was_down } = &mut self.progress;
         let queued: HashSet<EventId> = batch.iter().map(BucketEvent::id).collect();
         finished.retain(|id, _| queued.contains(id));
@@ -277,7 +281,7 @@ impl EventRoute {
             }
         }
         failures.retain(|key| by_key.contains_key(key));
-        let mut due: Vec<_> = by_key.into_iter().filter(|(key, _)| failures.is_due(key, now)).collect();
+        let mut due: Vec<_> = by_key.into_iter().filter(|(key, _)| failures.is_retry_due(key, now)).collect();
         // Keys that have failed go last, so that they cannot keep other keys from being tried. A run of similar keys
         // that all fail looks like an outage, so the next round starts from the other end.
         let rank = |position: usize| if *was_down { usize::MAX - position } else { position };

@@ -46,7 +46,8 @@ async fn after_a_run_of_failing_keys_the_newest_key_is_tried_first() {
     let mut route = unreachable_route(&cluster);
     let put = |ordinal: u32| BucketEvent { key: ordinal.to_string(), ..sample_event(EventKind::Put, 2, ordinal) };
     let batch: Vec<_> = (0..100).map(put).collect();
-    let first_key = |route: &mut EventRoute| route.due_keys(batch.clone(), Instant::now())[0].0.key.clone();
+    let first_key =
+        |route: &mut EventRoute| route.prune_and_select_due_keys(batch.clone(), Instant::now())[0].0.key.clone();
     assert_eq!(first_key(&mut route), "0");
     route.send_batch(batch.clone()).await;
     assert_eq!(first_key(&mut route), "99");

@@ -80,8 +80,8 @@ impl EventTarget {
     /// Sends one event, and returns once the target has acknowledged it.
     pub(crate) async fn send(&self, event: &EventNotification) -> Result<(), CallFailure> {
         match &self.sink {
-            TargetSink::Broker(broker) => broker.send(event).await,
-            TargetSink::Webhook(webhook) => webhook.send(event).await,
+            TargetSink::Broker(broker) => broker.publish_with_timeout(event).await,
+            TargetSink::Webhook(webhook) => webhook.post_and_confirm_refusal(event).await,
         }
     }
 

@@ -38,7 +38,7 @@ impl Webhook {
         Ok(Self { service, headers, unchecked_refusals_left: AtomicU32::new(0) })
     }
 
-    pub(crate) async fn send(&self, event: &EventNotification) -> Result<(), CallFailure> {
+    pub(crate) async fn post_and_confirm_refusal(&self, event: &EventNotification) -> Result<(), CallFailure> {
         match self.post(event).await {
             Err(PostFailure::BadRequest(mut failure)) if !self.take_unchecked_refusal() => {
                 let test_event =

@@ -42,8 +42,12 @@ async fn a_blanket_400_drops_few_events_but_an_event_specific_400_drops_each() {
         *statuses.lock() = [of_event, of_test];
         let mut refused = 0;
         for _ in 0..40 {
-            refused +=
-                u32::from(webhook.send(&put).await.is_err_and(|failure| failure.kind == CallFailureKind::Refused));
+            refused += u32::from(
+                webhook
+                    .post_and_confirm_refusal(&put)
+                    .await
+                    .is_err_and(|failure| failure.kind == CallFailureKind::Refused),
+            );
         }
         assert_eq!(refused, expected, "step {step}");
     }

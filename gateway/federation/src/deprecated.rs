@@ -11,15 +11,15 @@ impl OidcClient {
         self.verify_token(token)
     }
 
-    #[deprecated(note = "renamed to `login_endpoints`")]
+    #[deprecated(note = "renamed to `discover_login_endpoints`")]
     pub fn endpoints(&self) -> BoxFuture<'_, Result<(String, String), String>> {
-        self.login_endpoints()
+        self.discover_login_endpoints()
     }
 }
 
 impl OidcSettings {
-    #[deprecated(note = "renamed to `provider_name`")]
+    #[deprecated(note = "renamed to `issuer_without_scheme`")]
     pub fn name(&self) -> &str {
-        self.provider_name()
+        self.issuer_without_scheme()
     }
 }

@@ -67,7 +67,14 @@ impl RestoreMarkers {
         for BucketSnapshot { name, kind, .. } in all_snapshots {
             let is_kept = has_failures && name.starts_with(&self.restore_prefix);
             if kind == SnapshotKind::Job && name.starts_with(&self.keys_prefix) && !is_kept {
-                snapshots::delete_pin(access.gateway(), access.pass(), entry.group, entry.id, &name).await;
+                snapshots::delete_pin_best_effort(
+                    access.gateway(),
+                    access.authorized_pass(),
+                    entry.group,
+                    entry.id,
+                    &name,
+                )
+                .await;
             }
         }
     }

@@ -33,17 +33,17 @@ pub async fn get_activity(gateway: &Gateway, request: GatewayRequest) -> Result<
     let bins = input::parse_count_parameter(&request, "bins")?.unwrap_or(DEFAULT_BINS).min(MAX_ACTIVITY_BINS);
     let (_, activity) = access.query_bucket_group(|bucket| queries::Activity { bucket, from_s, to_s, bins }).await?;
     let bin = |(number, bin): (u64, &ChangeCountBin)| ActivityBin {
-        start_ms: to_millis(activity.from_s + number * activity.step_s),
+        start_ms: seconds_to_millis(activity.from_s + number * activity.step_s),
         writes: bin.writes,
         deletes: bin.deletes,
-        first_delete_ms: bin.first_delete_s.map(to_millis),
+        first_delete_ms: bin.first_delete_s.map(seconds_to_millis),
     };
     Ok(ActivityReport {
-        from_ms: to_millis(activity.from_s),
-        to_ms: to_millis(activity.to_s),
-        step_ms: to_millis(activity.step_s),
+        from_ms: seconds_to_millis(activity.from_s),
+        to_ms: seconds_to_millis(activity.to_s),
+        step_ms: seconds_to_millis(activity.step_s),
         bins: (0..).zip(&activity.bins).map(bin).collect(),
-        counted_from_ms: activity.counted_from_s.map(to_millis),
+        counted_from_ms: activity.counted_from_s.map(seconds_to_millis),
     })
 }
 
@@ -67,7 +67,7 @@ pub async fn list_deleted_keys(gateway: &Gateway, request: GatewayRequest) -> Re
         let (_, page) = access.query_bucket_group(query).await?;
         limit = limit.saturating_sub((page.keys.len() + page.prefixes.len()) as u32);
         response.keys.extend(page.keys.into_iter().filter_map(|(key, state)| {
-            let PastState { point, object, ended } = render_state(state);
+            let PastState { point, object, ended } = to_api_past_state(state);
             Some(DeletedKey { key, point, object: object?, deleted: ended })
         }));
         response.prefixes.extend(page.prefixes);
@@ -89,7 +89,7 @@ pub async fn get_previous_state(gateway: &Gateway, request: GatewayRequest) -> R
     }
     let (_, (current, previous)) =
         access.query_bucket_group(|bucket| queries::Previous { bucket, key: key.to_owned() }).await?;
-    Ok(KeyStates { current: current.map(render_object), previous: previous.map(render_state) })
+    Ok(KeyStates { current: current.map(to_object_summary), previous: previous.map(to_api_past_state) })
 }
 
 async fn authorize_search(
@@ -99,7 +99,7 @@ async fn authorize_search(
 ) -> Result<BucketAccess, S3Error> {
     let access = history::authorize_history_action(gateway, request, action).await?;
     let level_check = gateway.cluster_level().require(ClusterLevel::V5, "Searching a bucket's history");
-    level_check.map(|()| access).map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+    level_check.map(|()| access).map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))
 }
 
 fn parse_time_parameter(request: &GatewayRequest, name: &str) -> Result<Option<u64>, S3Error> {
@@ -107,11 +107,11 @@ fn parse_time_parameter(request: &GatewayRequest, name: &str) -> Result<Option<u
     parsed.map_err(|_| invalid_argument(format!("`{name}` must be a time in Unix milliseconds.")))
 }
 
-fn to_millis(seconds: u64) -> u64 {
+fn seconds_to_millis(seconds: u64) -> u64 {
     seconds.saturating_mul(1000)
 }
 
-fn render_state(state: changes::PastState) -> PastState {
+fn to_api_past_state(state: changes::PastState) -> PastState {
     let point = match state.point {
         HistoryPoint::Now => "now".to_owned(),
         HistoryPoint::Snapshot(name) => name,
@@ -119,11 +119,11 @@ fn render_state(state: changes::PastState) -> PastState {
     };
     PastState {
         point,
-        object: state.object.map(render_object),
-        ended: state.ended_s.map(to_millis).map(format_rfc_3339),
+        object: state.object.map(to_object_summary),
+        ended: state.ended_s.map(seconds_to_millis).map(format_rfc_3339),
     }
 }
 
-fn render_object(summary: VersionSummary) -> ObjectSummary {
+fn to_object_summary(summary: VersionSummary) -> ObjectSummary {
     ObjectSummary { size: summary.size, etag: summary.etag.to_string(), modified: format_iso_8601(summary.modified_ms) }
 }

@@ -66,7 +66,7 @@ pub async fn undelete_bucket(gateway: &Gateway, mut request: GatewayRequest) -> 
     let owner = match owner {
         Some(owner) => match gateway.user_by_name(&owner).await? {
             Some((user, _)) => user.id,
-            None => return Err(S3Error::with(Code::NoSuchEntity, format!("There is no user {owner}."))),
+            None => return Err(S3Error::with_message(Code::NoSuchEntity, format!("There is no user {owner}."))),
         },
         None => deleted.bucket.record.owner,
     };
@@ -79,7 +79,7 @@ pub async fn undelete_bucket(gateway: &Gateway, mut request: GatewayRequest) -> 
     gateway.invalidate_bucket(&name);
     let settings = client.read(deleted.group, queries::BucketSettings { bucket: BucketId(id) }).await?;
     let snapshot = deleted.bucket.emptied_ms.map(|_| BEFORE_DELETE_SNAPSHOT.to_owned());
-    let mut warnings = snapshot_warnings(client, &deleted, &name).await?;
+    let mut warnings = fetch_missed_change_warnings(client, &deleted, &name).await?;
     warnings.extend(setting_warnings(&deleted, &name, &settings));
     Ok(UndeleteResponse { warnings, bucket: name, snapshot })
 }
@@ -103,7 +103,7 @@ fn check_new_name(deleted: &AuthorizedDeletedBucket, name: &str) -> Result<(), S
         return Ok(());
     }
     if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
+        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
     }
     let Some(policy) = find_setting(deleted, BucketSetting::Policy) else { return Ok(()) };
     let renamed = Policy::parse(&rename_bucket_in_policy(policy, old, name), PolicyKind::Bucket);
@@ -130,7 +130,7 @@ async fn reserve_bucket_name(
             Err(Rejection::BucketTaken(existing)) => *existing,
             Err(Rejection::NoSuchUser) => {
                 let message = "The bucket's owner was removed. Name a new one with `cairn bucket undelete --owner`.";
-                return Err(S3Error::with(Code::NoSuchEntity, message));
+                return Err(S3Error::with_message(Code::NoSuchEntity, message));
             }
             Err(rejection) => return Err(history_rejection_to_s3(rejection)),
         };
@@ -144,7 +144,7 @@ async fn reserve_bucket_name(
         if exists || existing.state != DirectoryState::Active {
             let message =
                 format!("A bucket named {name} exists. Choose another name with `cairn bucket undelete --as`.");
-            return Err(S3Error::with(Code::BucketAlreadyExists, message));
+            return Err(S3Error::with_message(Code::BucketAlreadyExists, message));
         }
         // An interrupted delete has left the name behind.
         gateway.free_bucket_name(pass, &existing).await?;
@@ -153,7 +153,7 @@ async fn reserve_bucket_name(
 }
 
 /// Reports the changes that a restore of [`BEFORE_DELETE_SNAPSHOT`] misses, because its time is only an estimate.
-async fn snapshot_warnings(
+async fn fetch_missed_change_warnings(
     client: &Client,
     deleted: &AuthorizedDeletedBucket,
     name: &str,

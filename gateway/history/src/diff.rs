@@ -66,11 +66,11 @@ fn render_difference(VersionDifference { key, from, to }: &VersionDifference) ->
     KeyDifference {
         key: key.clone(),
         change,
-        from: from.as_deref().map(render_object),
-        to: to.as_deref().map(render_object),
+        from: from.as_deref().map(to_object_summary),
+        to: to.as_deref().map(to_object_summary),
     }
 }
 
-fn render_object(record: &VersionRecord) -> ObjectSummary {
+fn to_object_summary(record: &VersionRecord) -> ObjectSummary {
     ObjectSummary { size: record.size, etag: record.etag.to_string(), modified: format_iso_8601(record.modified_ms) }
 }

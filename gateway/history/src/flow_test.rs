@@ -22,7 +22,7 @@ async fn a_view_shows_the_snapshot_under_its_own_name() {
 
     for query in ["", "?list-type=2", "?versions"] {
         let listing = fixture.s3_ok(&format!("GET /bucket_at_old{query}"), &[], "").await;
-        assert_eq!((listing.xml_element("Name"), listing.xml_element("Key")), ("bucket_at_old", "k"));
+        assert_eq!((listing.xml_element_text("Name"), listing.xml_element_text("Key")), ("bucket_at_old", "k"));
         assert!(!listing.text().contains("later"));
     }
     assert_eq!(fixture.get_text(&ann, "/bucket_at_old/later").await, Err(Code::NoSuchKey));

@@ -16,7 +16,7 @@ pub async fn read_json_body<T: DeserializeOwned>(
     request: &mut GatewayRequest,
     expected_fields: &str,
 ) -> Result<T, S3Error> {
-    let document = request.read_document(gateway).await?;
+    let document = request.read_verified_body(gateway).await?;
     serde_json::from_slice(&document)
         .map_err(|error| invalid_argument(format!("The body must be JSON, {expected_fields}: {error}.")))
 }

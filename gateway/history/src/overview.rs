@@ -22,7 +22,7 @@ use super::{input, snapshots};
 
 pub async fn get_overview(gateway: &Gateway, request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
     let access = history::authorize_history_action(gateway, &request, HistoryAction::ListSnapshots).await?;
-    Ok(render_overview(access.bucket_name(), load_overview(&access).await?))
+    Ok(to_api_overview(access.bucket_name(), load_overview(&access).await?))
 }
 
 pub async fn put_window(gateway: &Gateway, mut request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
@@ -68,7 +68,7 @@ pub async fn put_schedule(
                 "A bucket can have at most {MAX_SCHEDULES} schedules, and at most {MAX_SNAPSHOTS} snapshots including \
                  those that its schedules will keep."
             );
-            Err(S3Error::with(Code::LimitExceeded, message))
+            Err(S3Error::with_message(Code::LimitExceeded, message))
         }
         Err(rejection) => Err(history_rejection_to_s3(rejection)),
     }
@@ -106,10 +106,10 @@ async fn overview_after_change(access: &BucketAccess, request: GatewayRequest) -
         Err(error) if error.code == Code::AccessDenied => overview.snapshots.clear(),
         Err(error) => return Err(error),
     }
-    Ok(render_overview(access.bucket_name(), overview))
+    Ok(to_api_overview(access.bucket_name(), overview))
 }
 
-fn render_overview(bucket: &str, overview: BucketHistoryOverview) -> HistoryOverview {
+fn to_api_overview(bucket: &str, overview: BucketHistoryOverview) -> HistoryOverview {
     let schedule = |SnapshotSchedule { name, every_ms, keep }| ScheduleSummary { name, every_ms, keep };
     HistoryOverview {
         bucket: bucket.to_owned(),
@@ -120,7 +120,7 @@ fn render_overview(bucket: &str, overview: BucketHistoryOverview) -> HistoryOver
         snapshots: overview
             .snapshots
             .into_iter()
-            .map(|snapshot| snapshots::render_snapshot(bucket, snapshot))
+            .map(|snapshot| snapshots::to_snapshot_summary(bucket, snapshot))
             .collect(),
         schedules: overview.schedules.into_iter().map(schedule).collect(),
         usage: HistoryUsageReport { objects: overview.objects, bytes: overview.bytes },

@@ -4,7 +4,7 @@
 //! Each page is a diff against the bucket as it is, so repeating a step or a whole restore is harmless. The source is
 //! pinned with a snapshot, because the window or a schedule could otherwise drop it halfway.
 
-use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::call::to_sorted_json;
 use cairn_gateway_admin_types::history::{HistoryRestoreRequest, KeyFailure, RestoreAction, RestoreStep, RestoredKey};
 use cairn_gateway_core::audit::{AuditSubject, AuditTrail};
 use cairn_gateway_core::gate::BucketAccess;
@@ -83,7 +83,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     // A cursor is valid only for the same request of the same caller.
     let HistoryRestoreRequest { prefix, dry_run, no_undo, .. } = &options;
     let request_id =
-        encode_body(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
+        to_sorted_json(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
     let scope = [(options.exact, ", exact"), (options.missing_only, ", missing only")];
     let scope: String = scope.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect();
     let keyring = &gateway.settings().keyring;
@@ -127,13 +127,13 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     // After a failed first step, the client has no cursor to go on with.
     let can_unpin = result.as_ref().map_or(options.cursor.is_none(), |is_done| *is_done);
     if let Some(pin) = cursor.pin.as_ref().filter(|_| can_unpin) {
-        snapshots::delete_pin(gateway, access.pass(), entry.group, entry.id, pin).await;
+        snapshots::delete_pin_best_effort(gateway, access.authorized_pass(), entry.group, entry.id, pin).await;
     }
     let undo = cursor.first_undo.clone().or_else(|| cursor.undo.clone());
     let is_done = result.map_err(|error| match &undo {
         Some(undo) if options.cursor.is_none() => {
             let message = format!("{} The snapshot {undo} has the state before this restore.", error.message());
-            S3Error::with(error.code, message)
+            S3Error::with_message(error.code, message)
         }
         _ => error,
     })?;
@@ -159,13 +159,13 @@ impl RestoreJob<'_> {
         loop {
             let DifferencePage { entries, next } = match options.exact {
                 true => DifferencePage {
-                    entries: self.compare_key(&options.prefix).await?.into_iter().collect(),
+                    entries: self.fetch_key_difference(&options.prefix).await?.into_iter().collect(),
                     next: None,
                 },
                 false => self.fetch_page(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?,
             };
             if !options.dry_run && (!entries.is_empty() || next.is_some()) {
-                self.pin_source().await?;
+                self.pin_source_if_needed().await?;
             }
             if !options.dry_run && !options.no_undo && !entries.is_empty() && self.cursor.undo.is_none() {
                 self.create_undo_snapshot().await?;
@@ -193,10 +193,12 @@ impl RestoreJob<'_> {
         match diff::fetch_diff_page(self.access, Some(&HistoryPoint::Now), &self.source_point(), prefix, after, limit)
             .await
         {
-            Err(error) if error.code == Code::NoSuchSnapshot && self.cursor.pin.is_some() => Err(S3Error::with(
-                Code::NoSuchSnapshot,
-                "This restore has finished, or its snapshot was deleted. Run it again to restore any remaining keys.",
-            )),
+            Err(error) if error.code == Code::NoSuchSnapshot && self.cursor.pin.is_some() => {
+                Err(S3Error::with_message(
+                    Code::NoSuchSnapshot,
+                    "This restore has finished, or its snapshot was deleted. Run it again to restore any remaining keys.",
+                ))
+            }
             // The copy fails for a key that is written after this, and the key is then compared again.
             Ok(mut page) if self.options.missing_only => {
                 page.entries.retain(|entry| entry.from.is_none());
@@ -206,18 +208,18 @@ impl RestoreJob<'_> {
         }
     }
 
-    async fn compare_key(&self, key: &str) -> Result<Option<VersionDifference>, S3Error> {
+    async fn fetch_key_difference(&self, key: &str) -> Result<Option<VersionDifference>, S3Error> {
         // The key itself comes first among the keys that it is a prefix of.
         Ok(self.fetch_page(key, None, 1).await?.entries.into_iter().find(|entry| entry.key == key))
     }
 
-    async fn pin_source(&mut self) -> Result<(), S3Error> {
+    async fn pin_source_if_needed(&mut self) -> Result<(), S3Error> {
         // One command restores one key, so only a new undo snapshot could displace its source.
         let is_atomic = self.options.exact && self.options.no_undo;
         if self.cursor.pin.is_some() || self.to == HistoryPoint::Now || is_atomic {
             return Ok(());
         }
-        match snapshots::pin_point(self.access, "restore", &self.to).await {
+        match snapshots::create_pin_snapshot(self.access, "restore", &self.to).await {
             Ok(name) => self.cursor.pin = Some(name),
             // A bucket at its limit of snapshots must still be able to return to one of them.
             Err(error) if error.code == Code::LimitExceeded && matches!(self.to, HistoryPoint::Snapshot(_)) => {}
@@ -265,7 +267,7 @@ impl RestoreJob<'_> {
             for (entry, result) in entries.iter().zip(results) {
                 match result {
                     Err(error) if error.code == Code::OperationAborted && attempt < MAX_ATTEMPTS => {
-                        changed.extend(self.compare_key(&entry.key).await?);
+                        changed.extend(self.fetch_key_difference(&entry.key).await?);
                     }
                     result => self.record_result(entry, result),
                 }

@@ -7,7 +7,7 @@ use cairn_gateway_core::identity::{Caller, CallerIdentity, CallerSession};
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Operation, RequestedVersion, ResourceLevel};
 use cairn_gateway_protocol::table::OPERATION_TABLE;
-use cairn_gateway_protocol::xml::read_replication;
+use cairn_gateway_protocol::xml::parse_replication_xml;
 use cairn_gateway_testing::{request_from, root_test_pass};
 use cairn_storage_api::meta::query::ByteSelection;
 use cairn_storage_api::meta::record::VersionSelector;
@@ -467,7 +467,7 @@ async fn replication_rules_need_permission_to_read_every_object_that_they_could_
             "<ReplicationConfiguration><Rule><Status>Enabled</Status><Prefix>{prefix}</Prefix><Destination>\
              <Bucket>arn:aws:s3:::copy</Bucket></Destination></Rule></ReplicationConfiguration>"
         );
-        let configuration = read_replication(rules.as_bytes(), &["site"]).unwrap();
+        let configuration = parse_replication_xml(rules.as_bytes(), &["site"]).unwrap();
         access.authorize_replication_rules(&access.loaded_bucket(), &configuration).is_ok()
     };
     let read = allow(&["s3:GetObject", "s3:GetObjectVersion"]);

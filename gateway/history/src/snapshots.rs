@@ -7,7 +7,7 @@ use cairn_gateway_core::gate::history::{self, HistoryAction};
 use cairn_gateway_core::gate::{AuthorizedPass, BucketAccess};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::GatewayRequest;
-use cairn_gateway_protocol::bucket_name::{parse_history_point, view_name};
+use cairn_gateway_protocol::bucket_name::{history_view_name, parse_history_point};
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::format_rfc_3339;
 use cairn_storage_api::meta::history::{
@@ -35,7 +35,7 @@ pub async fn create_snapshot(gateway: &Gateway, mut request: GatewayRequest) -> 
         )));
     }
     let at = input::parse_point_parameter(&request, "at", at.as_deref().unwrap_or("now"))?;
-    Ok(render_snapshot(access.bucket_name(), take_snapshot(&access, &name, &at, SnapshotKind::Manual, None).await?))
+    Ok(to_snapshot_summary(access.bucket_name(), take_snapshot(&access, &name, &at, SnapshotKind::Manual, None).await?))
 }
 
 pub async fn delete_snapshot(gateway: &Gateway, request: GatewayRequest, name: &str) -> Result<EmptyResponse, S3Error> {
@@ -70,24 +70,30 @@ pub async fn take_snapshot(
     match submit_history_command(access, command).await? {
         Ok(snapshot) => Ok(snapshot),
         Err(Rejection::Exists) => {
-            Err(S3Error::with(Code::SnapshotAlreadyExists, format!("The snapshot {name} already exists.")))
+            Err(S3Error::with_message(Code::SnapshotAlreadyExists, format!("The snapshot {name} already exists.")))
         }
         Err(Rejection::LimitExceeded) => {
             let message = format!("A bucket can have at most {MAX_SNAPSHOTS} snapshots. Delete one first.");
-            Err(S3Error::with(Code::LimitExceeded, message))
+            Err(S3Error::with_message(Code::LimitExceeded, message))
         }
         Err(rejection) => Err(history_rejection_to_s3(rejection)),
     }
 }
 
 /// Keeps the moment `at` readable for a restore or a fork, and returns the name of the snapshot that does so.
-pub async fn pin_point(access: &BucketAccess, job: &str, at: &HistoryPoint) -> Result<String, S3Error> {
+pub async fn create_pin_snapshot(access: &BucketAccess, job: &str, at: &HistoryPoint) -> Result<String, S3Error> {
     let name = format!("{job}-{:016x}", rand::random::<u64>());
     Ok(take_snapshot(access, &name, at, SnapshotKind::Job, Some(JOB_LIFETIME_MS)).await?.name)
 }
 
-/// Deletes a snapshot that [`pin_point`] created. A failure is only logged, because the snapshot expires.
-pub async fn delete_pin(gateway: &Gateway, pass: AuthorizedPass, group: GroupId, bucket: BucketId, name: &str) {
+/// Deletes a snapshot that [`create_pin_snapshot`] created. A failure is only logged, because the snapshot expires.
+pub async fn delete_pin_best_effort(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    group: GroupId,
+    bucket: BucketId,
+    name: &str,
+) {
     let command = HistoryCommand::DeleteSnapshot { bucket, name: name.to_owned() };
     let error = match gateway.client(pass).submit(group, command).await {
         Ok(Ok(_) | Err(Rejection::UnknownBucket | Rejection::History(HistoryError::NoSuchSnapshot))) => return,
@@ -97,7 +103,7 @@ pub async fn delete_pin(gateway: &Gateway, pass: AuthorizedPass, group: GroupId,
     tracing::warn!(%bucket, snapshot = name, error, "failed to delete a job snapshot; it will expire");
 }
 
-pub fn render_snapshot(
+pub fn to_snapshot_summary(
     bucket: &str,
     BucketSnapshot { name, at_ms, kind, expires_ms, .. }: BucketSnapshot,
 ) -> SnapshotSummary {
@@ -107,7 +113,7 @@ pub fn render_snapshot(
         SnapshotKind::Undo => (wire::SnapshotKind::Undo, None),
         SnapshotKind::Job => (wire::SnapshotKind::Job, None),
     };
-    let bucket = view_name(bucket, &name);
+    let bucket = history_view_name(bucket, &name);
     SnapshotSummary {
         name,
         time: format_rfc_3339(at_ms),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cairn_gateway_admin_types::history::KeyFailure;
 use cairn_gateway_core::gate::{BucketAccess, history};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::meta::{Rejection, TypedCommand};
 use cairn_storage_base::types::BucketId;
 
@@ -41,10 +41,14 @@ pub fn history_rejection_to_s3(rejection: Rejection) -> S3Error {
     match rejection {
         Rejection::History(error) => history::to_s3_error(error),
         Rejection::QuotaExceeded => Code::QuotaExceeded.into(),
-        Rejection::Locked => S3Error::with(Code::AccessDenied, "Access Denied: Object Lock protects the version."),
-        Rejection::SourceChanged => S3Error::with(Code::OperationAborted, "The key kept changing. Try again."),
-        Rejection::Damaged => S3Error::with(Code::ServiceUnavailable, "Metadata is damaged; see `cairn status`."),
-        _ => unexpected_rejection(rejection),
+        Rejection::Locked => {
+            S3Error::with_message(Code::AccessDenied, "Access Denied: Object Lock protects the version.")
+        }
+        Rejection::SourceChanged => S3Error::with_message(Code::OperationAborted, "The key kept changing. Try again."),
+        Rejection::Damaged => {
+            S3Error::with_message(Code::ServiceUnavailable, "Metadata is damaged; see `cairn status`.")
+        }
+        _ => log_unexpected_rejection(rejection),
     }
 }
 

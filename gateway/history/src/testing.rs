@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use cairn_gateway_admin_types::identities::NewUser;
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_core::identity::{Caller, CallerIdentity, IdentityPolicies};
 use cairn_gateway_core::request::{GatewayRequest, UnreadBody};
 use cairn_gateway_policy::{Policy, PolicyKind};
@@ -31,7 +31,7 @@ impl HistoryFixture {
 
     /// Adds a user whose identity policy has these statements.
     pub async fn add_user(&self, name: &str, statements: &[Value]) -> Caller {
-        let user = new_user(NewUser { name: name.to_owned(), ..NewUser::default() }).unwrap();
+        let user = new_user_with_random_keys(NewUser { name: name.to_owned(), ..NewUser::default() }).unwrap();
         let added = self.cluster.gateway.root_command(root_test_pass(), RootCommand::AddUser { user: user.clone() });
         added.await.unwrap().unwrap();
         self.cluster.gateway.refresh_users().await;

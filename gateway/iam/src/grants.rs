@@ -63,21 +63,21 @@ pub fn handle(gateway: &Gateway, request: GatewayRequest) -> BoxFuture<'_, Handl
 async fn list_bucket_grants(gateway: Gateway, request: GatewayRequest) -> HandlerResult {
     let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
     let (grants, _reservation) =
-        GrantFilter::from_request(&gateway, &request).await?.matching_grants(&gateway, &access).await?;
+        GrantFilter::resolve_from_request(&gateway, &request).await?.load_matching_grants(&gateway, &access).await?;
     Ok(json_response(GrantPage { grants, next: None }))
 }
 
 async fn put_grant(gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
     let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
     let message = "The body must be JSON: {\"user\", \"key\", \"right\": \"read\" or \"write\", \"until\"}.";
-    let new_grant: NewGrant = serde_json::from_slice(&request.read_document(&gateway).await?)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, message))?;
+    let new_grant: NewGrant = serde_json::from_slice(&request.read_verified_body(&gateway).await?)
+        .map_err(|_| S3Error::with_message(Code::InvalidArgument, message))?;
     request.trail.record_subject(AuditSubject::User, &new_grant.user);
     let right = if new_grant.right == GrantRight::Write { ObjectGrantRight::Write } else { ObjectGrantRight::Read };
     let grant = ObjectGrant { right, until_ms: parse_expiry(new_grant.until.as_deref())? };
-    let user = find_user(&gateway, &new_grant.user, false).await?;
-    change_grant(&gateway, &access, user, &new_grant.key, Some(grant)).await?;
-    Ok(json_response(render_grant(
+    let user = refresh_and_require_user_id(&gateway, &new_grant.user, false).await?;
+    set_or_revoke_grant(&gateway, &access, user, &new_grant.key, Some(grant)).await?;
+    Ok(json_response(to_grant_details(
         access.bucket_name(),
         user,
         GrantScope::parse(&new_grant.key),
@@ -90,16 +90,16 @@ async fn revoke_grant(gateway: Gateway, request: GatewayRequest) -> HandlerResul
     let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
     let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
     let (Some(user), Some(key)) = (parameter("user"), parameter("key")) else {
-        return Err(S3Error::with(Code::InvalidArgument, "The user and key parameters are required."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The user and key parameters are required."));
     };
     request.trail.record_subject(AuditSubject::User, user);
-    let user = find_user(&gateway, user, true).await?;
-    change_grant(&gateway, &access, user, key, None).await?;
+    let user = refresh_and_require_user_id(&gateway, user, true).await?;
+    set_or_revoke_grant(&gateway, &access, user, key, None).await?;
     Ok(no_content())
 }
 
 /// Resolves a user name, bypassing the cache. With `may_be_id`, also accepts an id, even that of a deleted user.
-async fn find_user(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<UserId, S3Error> {
+async fn refresh_and_require_user_id(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<UserId, S3Error> {
     gateway.refresh_users().await;
     if let Some((user, _)) = gateway.user_by_name(name).await? {
         return Ok(user.id);
@@ -109,7 +109,7 @@ async fn find_user(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<Use
 }
 
 /// Sets or revokes a user's grant, preserving concurrent changes to other grants.
-async fn change_grant(
+async fn set_or_revoke_grant(
     gateway: &Gateway,
     access: &BucketAccess,
     user: UserId,
@@ -118,7 +118,7 @@ async fn change_grant(
 ) -> Result<(), S3Error> {
     let scope = GrantScope::parse(key);
     if key.is_empty() || scope.key_or_prefix().len() > MAX_KEY_LEN {
-        return Err(S3Error::with(Code::InvalidArgument, "The object key must be 1 to 1024 bytes long."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The object key must be 1 to 1024 bytes long."));
     }
     let _reservation = gateway.document_budget().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
     // Read the grants before the users. A grantee is always older than the grant, so a user missing then was deleted.
@@ -130,9 +130,9 @@ async fn change_grant(
     };
     let value = |bucket: &Bucket| {
         let mut grants = bucket.grants.clone().ok_or(Code::InternalError)?;
-        if !grants.set(user, scope, grant) && grant.is_none() {
+        if !grants.set_or_remove(user, scope, grant) && grant.is_none() {
             let message = "The user has no grant for exactly this object key.";
-            return Err(S3Error::with(Code::NoSuchEntity, message));
+            return Err(S3Error::with_message(Code::NoSuchEntity, message));
         }
         grants.prune(now_ms(), &deleted_users);
         let value = grants.encode();
@@ -141,7 +141,7 @@ async fn change_grant(
         if fits && (grants.is_within_limit() || grant.is_none()) {
             Ok(value)
         } else {
-            Err(S3Error::with(Code::LimitExceeded, ObjectGrants::describe_limits()))
+            Err(S3Error::with_message(Code::LimitExceeded, ObjectGrants::describe_limits()))
         }
     };
     let mut attempts_left = MAX_CHANGE_ATTEMPTS;
@@ -164,25 +164,26 @@ struct GrantFilter<'a> {
 }
 
 impl<'a> GrantFilter<'a> {
-    async fn from_request(gateway: &Gateway, request: &'a GatewayRequest) -> Result<Self, S3Error> {
+    async fn resolve_from_request(gateway: &Gateway, request: &'a GatewayRequest) -> Result<Self, S3Error> {
         // Bypass the cache so that the response has current user names.
         gateway.refresh_users().await;
         let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
         let user = match parameter("user") {
-            Some(name) => Some(find_user(gateway, name, true).await?),
+            Some(name) => Some(refresh_and_require_user_id(gateway, name, true).await?),
             None => None,
         };
         Ok(Self { user, scope: parameter("key").map(GrantScope::parse) })
     }
 
     /// Returns a bucket's matching grants and the memory reservation that covers them.
-    async fn matching_grants(
+    async fn load_matching_grants(
         &self,
         gateway: &Gateway,
         access: &BucketAccess,
     ) -> Result<(Vec<GrantDetails>, DocumentReservation), S3Error> {
         let settings = access.refresh_bucket().await?;
-        let grants = settings.grants.as_ref().ok_or(Code::InternalError)?.list(now_ms(), self.user, self.scope);
+        let grants =
+            settings.grants.as_ref().ok_or(Code::InternalError)?.list_unexpired(now_ms(), self.user, self.scope);
         let reservation = gateway.document_budget().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
         let mut names = HashMap::new();
         for (user, ..) in &grants {
@@ -193,12 +194,12 @@ impl<'a> GrantFilter<'a> {
         let name = |user: &UserId| names.get(user)?.as_ref().map(|user| user.name.as_str());
         let details = grants
             .into_iter()
-            .map(|(user, scope, grant)| render_grant(access.bucket_name(), user, scope, grant, name(&user)));
+            .map(|(user, scope, grant)| to_grant_details(access.bucket_name(), user, scope, grant, name(&user)));
         Ok((details.collect(), reservation))
     }
 }
 
-fn render_grant(
+fn to_grant_details(
     bucket: &str,
     user: UserId,
     scope: GrantScope<'_>,
@@ -221,7 +222,7 @@ async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerRe
     let gateway = &gateway;
     let request = &request;
     let pass = gate::authorize_list_buckets(gateway, request)?;
-    let filter = GrantFilter::from_request(gateway, request).await?;
+    let filter = GrantFilter::resolve_from_request(gateway, request).await?;
     let sees_all = matches!(VisibleBuckets::authorize_listing(gateway, request)?, VisibleBuckets::All);
     let owner = (!sees_all).then_some(request.caller.id);
     let after = request.query.get("after").map(str::to_owned);
@@ -233,7 +234,7 @@ async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerRe
     for DirectoryEntry { name, .. } in &entries {
         let bucket_grants = async {
             let access = gate::authorize_grants_request(gateway, request, name).await?;
-            filter.matching_grants(gateway, &access).await
+            filter.load_matching_grants(gateway, &access).await
         };
         match bucket_grants.await {
             Ok((bucket_grants, reservation)) => {

@@ -6,7 +6,7 @@ use cairn_gateway_core::gateway::Gateway;
 pub use cairn_gateway_core::identity::names::{validate_entity_name, validate_entity_path, validate_policy_name};
 use cairn_gateway_core::identity::new_user::validate_user_name;
 use cairn_gateway_policy::{Policy, PolicyKind, builtin};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_state};
 use cairn_storage_api::meta::command::PolicyHolderName;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, IamEntityKind};
@@ -69,7 +69,7 @@ pub(crate) async fn apply_wrapped_change(
         Rejection::InUse => Code::DeleteConflict.into(),
         Rejection::LimitExceeded => limit_exceeded,
         Rejection::Invalid => Code::InvalidArgument.into(),
-        rejection => unexpected_rejection(rejection),
+        rejection => log_unexpected_rejection(rejection),
     })
 }
 
@@ -132,11 +132,11 @@ fn describe_command(command: &RootCommand) -> String {
 pub fn first_key_error() -> S3Error {
     let message =
         "A user's first key cannot be changed or removed separately; disable the user, or use additional keys.";
-    S3Error::with(Code::InvalidArgument, message)
+    S3Error::with_message(Code::InvalidArgument, message)
 }
 
 pub fn no_such_entity_error(kind: &str) -> S3Error {
-    S3Error::with(Code::NoSuchEntity, format!("There is no {kind} of this name."))
+    S3Error::with_message(Code::NoSuchEntity, format!("There is no {kind} of this name."))
 }
 
 /// Validates a new name and path for a user or group, and returns the command that sets them.
@@ -162,10 +162,12 @@ pub fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, S3Error> {
     match text.map(|text| OffsetDateTime::parse(text, &Rfc3339)) {
         None => Ok(None),
         Some(Ok(at)) if at <= OffsetDateTime::now_utc() => {
-            Err(S3Error::with(Code::InvalidArgument, "The expiry time is in the past."))
+            Err(S3Error::with_message(Code::InvalidArgument, "The expiry time is in the past."))
         }
         Some(Ok(at)) => Ok(Some(u64::try_from(at.unix_timestamp()).unwrap_or(0).saturating_mul(1000))),
-        Some(Err(_)) => Err(S3Error::with(Code::InvalidArgument, "The expiry time must be in RFC 3339 format.")),
+        Some(Err(_)) => {
+            Err(S3Error::with_message(Code::InvalidArgument, "The expiry time must be in RFC 3339 format."))
+        }
     }
 }
 
@@ -176,15 +178,16 @@ pub fn check_own_key_policies(table: &UserTable, key: &AccessKey) -> Result<(), 
     if len > MAX_OWN_POLICIES_LEN {
         let message =
             format!("The policies of a user's own keys are limited to {MAX_OWN_POLICIES_LEN} bytes in total.");
-        return Err(S3Error::with(Code::LimitExceeded, message));
+        return Err(S3Error::with_message(Code::LimitExceeded, message));
     }
     Ok(())
 }
 
 /// Validates a policy and returns its text.
-pub fn validate_policy(text: &[u8], kind: PolicyKind) -> Result<String, S3Error> {
-    let malformed =
-        |error: cairn_gateway_policy::PolicyError| S3Error::with(Code::MalformedPolicyDocument, error.to_string());
+pub fn validated_policy_text(text: &[u8], kind: PolicyKind) -> Result<String, S3Error> {
+    let malformed = |error: cairn_gateway_policy::PolicyError| {
+        S3Error::with_message(Code::MalformedPolicyDocument, error.to_string())
+    };
     let policy = Policy::parse(text, kind).map_err(malformed)?;
     let is_known_key = if kind == PolicyKind::Trust { is_known_trust_policy_key } else { is_known_condition_key };
     policy.validate_condition_keys(is_known_key).map_err(malformed)?;
@@ -206,7 +209,7 @@ impl FromRequestParts<()> for CurrentUsers {
 /// Reads the user table: all users and everything that determines their permissions.
 pub async fn load_user_table(gateway: &Gateway, pass: AuthorizedPass) -> Result<UserTable, S3Error> {
     let response = gateway.query_root_group(pass, queries::UserTable { known: u64::MAX }).await?;
-    response.map(|(_, table)| *table).ok_or_else(|| unexpected_state("UserTable"))
+    response.map(|(_, table)| *table).ok_or_else(|| log_unexpected_state("UserTable"))
 }
 
 /// Returns the text of the built-in policy with this name. Returns `None` if a stored policy already had the name

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage, PieceState};
-use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument, log_unexpected_rejection};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::restore::{AwaitedChunks, find_awaited_chunks};
@@ -80,7 +80,7 @@ pub async fn check_group_page(client: &Client, group: &str, query: &RequestParam
             hashes: suspects.iter().map(|copies| copies.chunk.hash).collect(),
             known: Vec::new(),
         };
-        client.submit(group, command).await?.map_err(unexpected_rejection)?;
+        client.submit(group, command).await?.map_err(log_unexpected_rejection)?;
     }
     let next = hashes.last().filter(|_| hashes.len() == limit as usize);
     Ok(FsckPage {
@@ -173,7 +173,7 @@ pub async fn check_disk_page(client: &Client, disk: &str, after: Option<&str>) -
         None => None,
         Some(text) => Some(text.parse().map_err(|_| invalid_argument("The after parameter is not a valid chunk ID."))?),
     };
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
+    let service = client.repair_service(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
     let chunks = service.list(after, PAGE_SIZE).await.map_err(|_| Code::ServiceUnavailable)?;
     let map = client.map();
     let groups: HashSet<GroupId> = map.metadata_groups().collect();
@@ -221,7 +221,7 @@ pub async fn check_disk_metadata(
     options: FsckOptions,
 ) -> Result<FsckPage, S3Error> {
     let disk: DiskId = disk.parse().map_err(|_| invalid_argument("The disk ID is not valid."))?;
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
+    let service = client.repair_service(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
     let check = match options.verify {
         true => service.check_metadata(after.is_none()).await,
         false => {

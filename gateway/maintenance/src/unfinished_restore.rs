@@ -8,5 +8,5 @@ pub async fn ensure_restore_finished(client: &Client) -> Result<(), S3Error> {
     let message = "The cluster's restore has not finished. First run `cairn restore REPOSITORY --chunks`.";
     backup::fetch_unfinished_restore(client)
         .await?
-        .map_or(Ok(()), |_| Err(S3Error::with(Code::OperationAborted, message)))
+        .map_or(Ok(()), |_| Err(S3Error::with_message(Code::OperationAborted, message)))
 }

@@ -52,10 +52,13 @@ struct NodeUptime {
 }
 
 /// Handles `info`.
-pub(super) async fn server_info(gateway: &Gateway, pass: AuthorizedPass) -> Result<Value, S3Error> {
+pub(super) async fn fetch_server_info(gateway: &Gateway, pass: AuthorizedPass) -> Result<Value, S3Error> {
     let client = gateway.client(pass);
-    let (status, version_counts, file_systems) =
-        tokio::join!(api::health_report(gateway, pass), versions::count_versions(client), query_file_systems(client));
+    let (status, version_counts, file_systems) = tokio::join!(
+        api::fetch_health_report(gateway, pass),
+        versions::count_versions(client),
+        query_file_systems(client)
+    );
     let own_node = client.map().disks.iter().find(|disk| client.is_local(disk.id)).map(|disk| disk.node.0);
     let region = gateway.settings().region.clone();
     let status = status?;
@@ -66,7 +69,7 @@ pub(super) async fn server_info(gateway: &Gateway, pass: AuthorizedPass) -> Resu
 async fn query_file_systems(client: &Client) -> HashMap<String, FileSystemId> {
     let map = client.map();
     let queries = map.disks.iter().filter(|disk| client.is_up(disk.id)).map(|disk| async move {
-        let service = client.repair_disk(disk.id)?;
+        let service = client.repair_service(disk.id)?;
         let condition = timeout(DISK_REPORT_TIMEOUT, service.condition()).await.ok()?.ok()??;
         Some((disk.id.to_string(), FileSystemId { node: disk.node.0, device: condition.file_system }))
     });

@@ -36,8 +36,8 @@ pub(super) fn update_group_members(input: &MinioCallInput<'_>) -> Result<MinioCa
     if members.len() > MAX_MEMBERS {
         return Err(minio_invalid_argument(format!("A call can name at most {MAX_MEMBERS} members.")));
     }
-    let members = members.iter().map(|name| input.find_user(name)).collect::<Result<Vec<_>, _>>()?;
-    let group = input.find_group(&name);
+    let members = members.iter().map(|name| input.require_non_root_user(name)).collect::<Result<Vec<_>, _>>()?;
+    let group = input.require_group(&name);
     let mut commands = Vec::new();
     match (group, is_remove) {
         (Ok(group), true) if members.is_empty() => {
@@ -73,7 +73,7 @@ pub(super) fn update_group_members(input: &MinioCallInput<'_>) -> Result<MinioCa
 
 /// Handles MinIO's `group` call: returns an IAM group's status, members and attached policies.
 pub(super) fn get_group(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let group = input.find_group(input.required_param("group")?)?;
+    let group = input.require_group(input.required_param("group")?)?;
     let members = input.table.users.iter().filter(|user| group.members.binary_search(&user.id).is_ok());
     let body = json!({
         "name": group.name,
@@ -93,7 +93,7 @@ pub(super) fn list_groups(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S
 
 /// Handles `set-group-status`: enables or disables an IAM group.
 pub(super) fn set_group_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let group = input.find_group(input.required_param("group")?)?.name.clone();
+    let group = input.require_group(input.required_param("group")?)?.name.clone();
     let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {
         commands: vec![RootCommand::SetGroupDisabled { group, disabled }],

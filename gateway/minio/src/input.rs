@@ -57,7 +57,7 @@ impl<'a> MinioCallInput<'a> {
                 line => format!(", at line {line}, column {}", error.column()),
             };
             let message = format!("The JSON you provided has an incorrect format{location}.");
-            S3Error::with(Code::XMinioAdminConfigBadJSON, message)
+            S3Error::with_message(Code::XMinioAdminConfigBadJSON, message)
         };
         let mut body: Value = serde_json::from_slice(self.body).map_err(malformed)?;
         if let Value::Object(fields) = &mut body {
@@ -67,7 +67,7 @@ impl<'a> MinioCallInput<'a> {
     }
 
     /// Finds a user by name, excluding root.
-    pub fn find_user(&self, name: &str) -> Result<&'a UserRecord, S3Error> {
+    pub fn require_non_root_user(&self, name: &str) -> Result<&'a UserRecord, S3Error> {
         let lookup = self.table.users.binary_search_by(|user| user.name.as_str().cmp(name));
         let user = lookup.ok().and_then(|index| self.table.users.get(index)).filter(|user| !user.root);
         user.ok_or_else(|| Code::XMinioAdminNoSuchUser.into())
@@ -83,7 +83,9 @@ impl<'a> MinioCallInput<'a> {
             let names = ["", self.access_key, &user.access_key, &user.name];
             user.id == self.caller.id && names.contains(&name)
         };
-        let lookup = self.find_user(name).or_else(|not_found| self.table.users.iter().find(is_caller).ok_or(not_found));
+        let lookup = self
+            .require_non_root_user(name)
+            .or_else(|not_found| self.table.users.iter().find(is_caller).ok_or(not_found));
         match (self.reach, lookup) {
             // Do not reveal whether another user exists.
             (AdminReach::Own, Ok(user)) if user.id != self.caller.id => Err(Code::AccessDenied.into()),
@@ -103,7 +105,7 @@ impl<'a> MinioCallInput<'a> {
         self.user_rights(user).map(|rights| rights.policies.as_slice()).unwrap_or_default()
     }
 
-    pub fn find_group(&self, name: &str) -> Result<&'a IamGroup, S3Error> {
+    pub fn require_group(&self, name: &str) -> Result<&'a IamGroup, S3Error> {
         self.table.groups.iter().find(|group| group.name == name).ok_or_else(|| Code::XMinioAdminNoSuchGroup.into())
     }
 }
@@ -137,7 +139,9 @@ pub(super) fn validate_secret_key(secret_key: &str) -> Result<&str, S3Error> {
     let is_long_enough = (MIN_SECRET_LEN..=MAX_IDENTITY_NAME_LEN).contains(&secret_key.len());
     match is_long_enough && !secret_key.chars().any(char::is_control) {
         true => Ok(secret_key),
-        false => Err(S3Error::with(Code::XMinioAdminInvalidSecretKey, "A secret key must have 8 to 128 characters.")),
+        false => {
+            Err(S3Error::with_message(Code::XMinioAdminInvalidSecretKey, "A secret key must have 8 to 128 characters."))
+        }
     }
 }
 
@@ -148,7 +152,7 @@ pub(super) fn json_object<'a>(fields: impl Iterator<Item = (&'a str, impl Displa
 }
 
 pub(super) fn minio_invalid_argument(message: impl Into<String>) -> S3Error {
-    S3Error::with(Code::XMinioAdminInvalidArgument, message)
+    S3Error::with_message(Code::XMinioAdminInvalidArgument, message)
 }
 
 /// Truncates client input for an error message, so that the response size does not depend on the request.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use cairn_gateway_core::gate::AdminReach;
 use cairn_gateway_core::identity::new_user::generate_key_pair;
 use cairn_gateway_iam::iam;
-use cairn_gateway_iam::identities::{check_own_key_policies, validate_policy};
+use cairn_gateway_iam::identities::{check_own_key_policies, validated_policy_text};
 use cairn_gateway_policy::minio::standardize_policy_text;
 use cairn_gateway_policy::{PolicyKind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -248,7 +248,7 @@ fn check_key_policy_limit(input: &MinioCallInput<'_>, key: &AccessKey) -> Result
 
 /// Validates a policy that restricts an access key, and returns its text.
 fn validate_key_policy(policy: &Value) -> Result<String, S3Error> {
-    validate_policy(&standardize_policy_text(policy.to_string().as_bytes()), PolicyKind::Session)
+    validated_policy_text(&standardize_policy_text(policy.to_string().as_bytes()), PolicyKind::Session)
 }
 
 /// Parses an access key's expiration. The Unix epoch or an earlier time means that the key never expires.

@@ -148,7 +148,7 @@ async fn handle_call_unboxed(
 ) -> Result<MinioResponse, S3Error> {
     let handler = match call.0.handle {
         MinioHandler::ServerInfo => {
-            return Ok(MinioResponse::Json(cluster::server_info(gateway, pass).await?.to_string()));
+            return Ok(MinioResponse::Json(cluster::fetch_server_info(gateway, pass).await?.to_string()));
         }
         MinioHandler::BucketQuota => return quota::handle_bucket_quota(gateway, pass, request, body).await,
         MinioHandler::Identities(handler) => handler,
@@ -168,7 +168,8 @@ async fn handle_call_unboxed(
             request.trail.record_key_and_owner(&table, named_key);
         }
         // Authorize with the current permissions, not the cached ones, because the effect may be permanent.
-        let current_caller = iam::current_identity(&table, &request.caller, access_key).ok_or(Code::AccessDenied)?;
+        let current_caller =
+            iam::identity_if_key_usable(&table, &request.caller, access_key).ok_or(Code::AccessDenied)?;
         let (_, reach) = gate::authorize_minio_admin_call(
             gateway,
             request,

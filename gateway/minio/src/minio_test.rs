@@ -2,7 +2,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::auth::sign::{
-    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, payload_hash, sign_headers,
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers, payload_hash,
 };
 use cairn_gateway_protocol::minio_encryption;
 use cairn_gateway_server::middleware::GatewayService;
@@ -60,7 +60,9 @@ impl MinioFixture {
         let unsigned = RequestToSign { method: &parsed_method, raw_path, raw_query, headers: &headers };
         let credentials = SigningCredentials { access_key: &signer.0, secret_key: &signer.1 };
         let now = cairn_storage_base::types::now_ms();
-        headers.extend(sign_headers(&unsigned, hash, credentials, &SignatureRules::for_s3(region), now).unwrap());
+        headers.extend(
+            build_signature_headers(&unsigned, hash, credentials, &SignatureRules::for_s3(region), now).unwrap(),
+        );
         self.send(headers, method, &uri, body).await
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_gateway_iam::identities::{all_builtin_policies, builtin_policy_text, validate_entity_name, validate_policy};
+use cairn_gateway_iam::identities::{
+    all_builtin_policies, builtin_policy_text, validate_entity_name, validated_policy_text,
+};
 use cairn_gateway_policy::PolicyKind;
 use cairn_gateway_policy::minio::standardize_policy_text;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -21,12 +23,12 @@ use super::response::{MinioCallPlan, MinioResponse};
 pub(super) fn add_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = validate_entity_name(input.required_param("name")?)?;
     if builtin_policy_text(input.table, &name).is_some() {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::EntityAlreadyExists,
             "A policy with this name is built in; choose another name.",
         ));
     }
-    let text = validate_policy(&standardize_policy_text(input.body), PolicyKind::Identity)?;
+    let text = validated_policy_text(&standardize_policy_text(input.body), PolicyKind::Identity)?;
     Ok(MinioCallPlan { commands: vec![RootCommand::PutPolicy { name, text }], response: MinioResponse::EmptyOk })
 }
 
@@ -90,10 +92,10 @@ pub(super) fn set_attached_policies(input: &MinioCallInput<'_>) -> Result<MinioC
         find_policy_text(input, policy)?;
     }
     let missing = requested.iter().filter(|policy| !attached.iter().any(|attached| attached == *policy));
-    let mut commands: Vec<_> = missing.map(|policy| attach_command(input, &holder, policy, true)).collect();
+    let mut commands: Vec<_> = missing.map(|policy| attach_or_detach_command(input, &holder, policy, true)).collect();
     let count = commands.len();
     let superfluous = attached.iter().filter(|policy| !requested.contains(policy.as_str()));
-    commands.extend(superfluous.map(|policy| attach_command(input, &holder, policy, false)));
+    commands.extend(superfluous.map(|policy| attach_or_detach_command(input, &holder, policy, false)));
     // Attach before detaching, so that no Deny lapses in between, unless that would exceed the attachment limit.
     if attached.len() + count > MAX_ATTACHED_POLICIES {
         commands.rotate_left(count);
@@ -136,7 +138,8 @@ pub(super) fn attach_or_detach_policies(
     let response = MinioResponse::EncryptedJson(
         json!({ field_name: changed, "updatedAt": format_iso_8601(now_ms()) }).to_string(),
     );
-    let commands = changed.into_iter().map(|policy| attach_command(input, &holder, policy, should_attach)).collect();
+    let commands =
+        changed.into_iter().map(|policy| attach_or_detach_command(input, &holder, policy, should_attach)).collect();
     Ok(MinioCallPlan { commands, response })
 }
 
@@ -187,10 +190,10 @@ fn find_holder_and_policies<'a>(
 ) -> Result<(PolicyHolderName, &'a [String]), S3Error> {
     match (user, group) {
         (name, "") if !name.is_empty() => {
-            Ok((PolicyHolderName::User(name.to_owned()), input.attached_policies(input.find_user(name)?)))
+            Ok((PolicyHolderName::User(name.to_owned()), input.attached_policies(input.require_non_root_user(name)?)))
         }
         ("", name) if !name.is_empty() => {
-            Ok((PolicyHolderName::Group(name.to_owned()), &input.find_group(name)?.policies))
+            Ok((PolicyHolderName::Group(name.to_owned()), &input.require_group(name)?.policies))
         }
         _ => Err(minio_invalid_argument("Either a user or a group must be named.")),
     }
@@ -201,10 +204,18 @@ fn check_attachment_limit(policies: usize) -> Result<(), S3Error> {
     if policies <= MAX_ATTACHED_POLICIES {
         return Ok(());
     }
-    Err(S3Error::with(Code::LimitExceeded, format!("At most {MAX_ATTACHED_POLICIES} policies can be attached.")))
+    Err(S3Error::with_message(
+        Code::LimitExceeded,
+        format!("At most {MAX_ATTACHED_POLICIES} policies can be attached."),
+    ))
 }
 
-fn attach_command(input: &MinioCallInput<'_>, holder: &PolicyHolderName, policy: &str, attached: bool) -> RootCommand {
+fn attach_or_detach_command(
+    input: &MinioCallInput<'_>,
+    holder: &PolicyHolderName,
+    policy: &str,
+    attached: bool,
+) -> RootCommand {
     let builtin = builtin_policy_text(input.table, policy).is_some();
     RootCommand::Attach { holder: holder.clone(), policy: policy.to_owned(), attached, builtin }
 }

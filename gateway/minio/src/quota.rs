@@ -46,7 +46,7 @@ pub(super) async fn handle_bucket_quota(
     }
     let message = "The JSON you provided has an incorrect format.";
     let requested: QuotaRequest =
-        serde_json::from_slice(body).map_err(|_| S3Error::with(Code::XMinioAdminConfigBadJSON, message))?;
+        serde_json::from_slice(body).map_err(|_| S3Error::with_message(Code::XMinioAdminConfigBadJSON, message))?;
     if requested.rate > 0 || requested.requests > 0 || !matches!(requested.quotatype.as_str(), "hard" | "") {
         return Err(not_implemented("rate quotas or quota types other than hard"));
     }

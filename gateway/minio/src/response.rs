@@ -24,5 +24,5 @@ pub(crate) struct MinioCallPlan {
 }
 
 pub(crate) fn not_implemented(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement {what}."))
+    S3Error::with_message(Code::NotImplemented, format!("Cairn does not implement {what}."))
 }

@@ -72,8 +72,8 @@ rows! {
     GET "get-bucket-quota" Plain Others [GetBucketQuota] ("bucket") MinioHandler::BucketQuota;
     PUT "set-bucket-quota" Plain Others [SetBucketQuota] ("bucket") MinioHandler::BucketQuota;
 
-    PUT "add-user" Encrypted Others [CreateUser] ("accessKey") Identities(users::add_user);
-    DELETE "remove-user" Plain Others [DeleteUser] ("accessKey") Identities(users::remove_user);
+    PUT "add-user" Encrypted Others [CreateUser] ("accessKey") Identities(users::plan_add_or_update_user);
+    DELETE "remove-user" Plain Others [DeleteUser] ("accessKey") Identities(users::plan_remove_user);
     GET "list-users" Plain Others [ListUsers] () Identities(users::list_users);
     GET "user-info" Plain Own [GetUser] ("accessKey") Identities(users::get_user_info);
     PUT "set-user-status" Plain Others [EnableUser] ("accessKey" "status") Identities(users::set_user_status);

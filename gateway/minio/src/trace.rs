@@ -12,7 +12,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::response::json_response;
 use cairn_gateway_core::trace::TraceFilter;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::format_rfc_3339;
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
@@ -43,10 +43,10 @@ pub fn handle_trace(gateway: Gateway, request: GatewayRequest) -> BoxFuture<'sta
             // Its releases that do not send `scanner` would instead reconnect forever.
             return match request.query.has("scanner") {
                 true => Ok(json_response(json!({ "time": message }))),
-                false => Err(S3Error::with(Code::NotImplemented, message)),
+                false => Err(S3Error::with_message(Code::NotImplemented, message)),
             };
         }
-        let invalid = |_| S3Error::with(Code::InvalidArgument, "The parameter threshold must be a duration.");
+        let invalid = |_| S3Error::with_message(Code::InvalidArgument, "The parameter threshold must be a duration.");
         let threshold = request.query.get("threshold").map_or(Ok(Duration::ZERO), humantime::parse_duration);
         let min_duration_us = u64::try_from(threshold.map_err(invalid)?.as_micros()).unwrap_or(u64::MAX);
         let filter = TraceFilter { errors_only: is_set("err"), min_duration_us, ..TraceFilter::default() };
@@ -66,10 +66,10 @@ fn render_trace_line(line: &TraceLine) -> Value {
 /// Paths are percent-encoded and errors are escaped, because `mc` prints them as they are.
 fn render_traced_request(request: &TracedRequest) -> Value {
     let mut path = "/".to_owned();
-    url_encode(&mut path, &request.bucket);
+    push_url_encoded(&mut path, &request.bucket);
     if !request.key.is_empty() {
         path.push('/');
-        url_encode(&mut path, &request.key);
+        push_url_encoded(&mut path, &request.key);
     }
     let nanoseconds = request.duration_us.saturating_mul(1000);
     let reason = request.reason.as_deref().map(|reason| reason.escape_debug().to_string());

@@ -27,7 +27,7 @@ pub fn unsupported_call_error(method: &Method, path: &str) -> S3Error {
     let alternative = ALTERNATIVES.iter().find(|(names, _)| names.contains(&name));
     let advice = alternative.map(|(_, advice)| format!(" {advice}.")).unwrap_or_default();
     let call = format!("{method} /minio/{}", input::truncate_for_message(path));
-    S3Error::with(
+    S3Error::with_message(
         Code::NotImplemented,
         format!("Cairn does not implement this call of MinIO's admin API ({call}).{advice}"),
     )

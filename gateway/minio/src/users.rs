@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_core::identity::new_policy_only_id;
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::RootCommand;
@@ -27,7 +27,7 @@ struct AddUserRequest {
 
 /// Handles `add-user`: creates a user who has only the permissions that policies give, or sets the secret key and
 /// status of an existing one.
-pub(super) fn add_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_add_or_update_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = validate_access_key(input.required_param("accessKey")?)?;
     let request = input.parse_json_body::<AddUserRequest>()?;
     if !request.policy.is_empty() {
@@ -37,16 +37,16 @@ pub(super) fn add_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Er
     let secret_key = validate_secret_key(&request.secret_key)?.to_owned();
     let access_key = name.to_owned();
     let set_status = RootCommand::SetUserDisabled { user: access_key.clone(), disabled };
-    let commands = match input.find_user(name) {
+    let commands = match input.require_non_root_user(name) {
         Ok(user) if user.access_key != name => {
             let message = "A user with this name already exists, with a different access key.";
-            return Err(S3Error::with(Code::UserAlreadyExists, message));
+            return Err(S3Error::with_message(Code::UserAlreadyExists, message));
         }
         // Disable first, so that the new secret is never usable.
         Ok(_) if disabled => vec![set_status, RootCommand::SetSecret { access_key, secret_key }],
         Ok(_) => vec![RootCommand::SetSecret { access_key, secret_key }, set_status],
         Err(_) => {
-            let user = new_user(NewUser { name: access_key.clone(), ..NewUser::default() })?;
+            let user = new_user_with_random_keys(NewUser { name: access_key.clone(), ..NewUser::default() })?;
             let user = UserRecord { id: new_policy_only_id(), access_key: access_key.clone(), ..user };
             match disabled {
                 true => {
@@ -60,14 +60,14 @@ pub(super) fn add_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Er
 }
 
 /// Handles `remove-user`: deletes a user and all of the user's access keys.
-pub(super) fn remove_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let name = input.find_user(input.required_param("accessKey")?)?.name.clone();
+pub(super) fn plan_remove_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let name = input.require_non_root_user(input.required_param("accessKey")?)?.name.clone();
     Ok(MinioCallPlan { commands: vec![RootCommand::RemoveUser { name }], response: MinioResponse::EmptyOk })
 }
 
 /// Handles `set-user-status`.
 pub(super) fn set_user_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let user = input.find_user(input.required_param("accessKey")?)?.name.clone();
+    let user = input.require_non_root_user(input.required_param("accessKey")?)?.name.clone();
     let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {
         commands: vec![RootCommand::SetUserDisabled { user, disabled }],

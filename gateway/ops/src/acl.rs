@@ -7,7 +7,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::acl::{Acl, Grantee, RequestedAcl};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{AccessControlPolicy, write_acl};
+use cairn_gateway_protocol::xml::{AccessControlPolicy, acl_to_xml};
 use cairn_storage_base::types::UserId;
 
 /// Returns the ACL requested in the headers or the body, and the owner named in the body, if any.
@@ -19,7 +19,7 @@ pub async fn read_requested_acl(
     request: &mut GatewayRequest,
 ) -> Result<(RequestedAcl, Option<String>), S3Error> {
     let requested_acl = RequestedAcl::from_headers(&request.headers)?;
-    let document = request.read_document(access.gateway()).await?;
+    let document = request.read_verified_body(access.gateway()).await?;
     match (requested_acl, document.is_empty()) {
         (RequestedAcl::Nothing, true) if request.headers.contains_key("x-amz-acl") => Ok((RequestedAcl::Nothing, None)),
         (RequestedAcl::Nothing, true) => Err(Code::MissingSecurityHeader.into()),
@@ -83,15 +83,15 @@ pub async fn check_owner_only_acl(
 
 /// Renders an ACL as a response. Grants to S3's predefined groups come first, as in canned ACLs.
 pub async fn acl_response(gateway: &Gateway, owner: UserId, acl: &Acl) -> HandlerResult {
-    let mut names = HashMap::from([(owner, gateway.display_name(owner).await?)]);
+    let mut names = HashMap::from([(owner, gateway.look_up_display_name(owner).await?)]);
     for (grantee, _) in &acl.0 {
         if let Grantee::User(user) = grantee
             && !names.contains_key(user)
         {
-            names.insert(*user, gateway.display_name(*user).await?);
+            names.insert(*user, gateway.look_up_display_name(*user).await?);
         }
     }
     let mut acl = acl.clone();
     acl.0.sort_by_key(|(grantee, _)| matches!(grantee, Grantee::User(_)));
-    Ok(write_acl(owner, &acl, |user| names.get(&user).cloned().unwrap_or_default()).into_response())
+    Ok(acl_to_xml(owner, &acl, |user| names.get(&user).cloned().unwrap_or_default()).into_response())
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_gateway_core::gate::BucketAccess;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_state};
 use cairn_gateway_protocol::xml::XmlContent::{self, Children, Choice, OneOf, Text};
 use cairn_gateway_protocol::xml::XmlOccurs::{Any, Once, Optional};
 use cairn_gateway_protocol::xml::XmlSchema;
@@ -113,14 +113,14 @@ impl ConfigurationKind {
             return Ok(ConfigurationsById::new());
         };
         let decoded = encoded.strip_prefix(&[FORMAT_VERSION]).and_then(|encoded| postcard::from_bytes(encoded).ok());
-        decoded.ok_or_else(|| unexpected_state(self.schema.0))
+        decoded.ok_or_else(|| log_unexpected_state(self.schema.0))
     }
 
     /// Applies `update` to the configurations without losing concurrent changes. `update` may be called several times.
     ///
     /// # Errors
     /// Any error of `update`; `TooManyConfigurations` above 1,000 configurations or 256 KiB; `OperationAborted`.
-    pub async fn update(
+    pub async fn update_with_retries(
         &self,
         access: &BucketAccess,
         change: impl Fn(&mut ConfigurationsById) -> Result<(), S3Error>,
@@ -142,7 +142,7 @@ impl ConfigurationKind {
             match access.submit_under_settings(&access.loaded_bucket(), command).await? {
                 Ok(_) => return Ok(()),
                 Err(Rejection::SettingsChanged) => {}
-                Err(rejection) => return Err(unexpected_rejection(rejection)),
+                Err(rejection) => return Err(log_unexpected_rejection(rejection)),
             }
         }
         Err(Code::OperationAborted.into())

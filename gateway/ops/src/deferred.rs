@@ -62,7 +62,10 @@ enum DeferredBodyState {
 impl DeferredReply {
     /// Returns the streaming response body, or `None` if a clone has already taken the work. `render` builds the S3
     /// error document.
-    pub fn into_body(self, render: impl Fn(&S3Error) -> xml::XmlDocument + Send + Sync + 'static) -> Option<Body> {
+    pub fn spawn_into_body(
+        self,
+        render: impl Fn(&S3Error) -> xml::XmlDocument + Send + Sync + 'static,
+    ) -> Option<Body> {
         let work = self.0.lock().take()?;
         // Spawn a task: the body is not polled while the client is not reading, and stalled work would hold resources.
         let work: BoxFuture<'static, HandlerResult> = AbortOnDropHandle::new(tokio::spawn(inherit_context(work)))
@@ -134,7 +137,7 @@ mod tests {
         let time_to_headers = started.elapsed();
         if let Some(deferred) = response.extensions_mut().remove::<DeferredReply>() {
             *response.body_mut() =
-                deferred.into_body(|error| xml::error_document(error, "/b/k", "ID", "HOST")).unwrap();
+                deferred.spawn_into_body(|error| xml::error_document(error, "/b/k", "ID", "HOST")).unwrap();
         }
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -143,7 +146,7 @@ mod tests {
 
     fn copy_result() -> HandlerResult {
         let mut document = XmlDocument::new("CopyObjectResult");
-        document.text("ETag", "e");
+        document.text_element("ETag", "e");
         Ok(document.into_response())
     }
 
@@ -177,8 +180,9 @@ mod tests {
             };
             let deferred =
                 defer_if_slow(work.boxed()).await.unwrap().extensions_mut().remove::<DeferredReply>().unwrap();
-            let _body =
-                deferred.into_body(|error| xml::error_document(error, "/b/k", "ID", "HOST")).filter(|_| !is_dropped);
+            let _body = deferred
+                .spawn_into_body(|error| xml::error_document(error, "/b/k", "ID", "HOST"))
+                .filter(|_| !is_dropped);
             assert_eq!(timeout(4 * EARLY_RESPONSE_DELAY, receiver).await.unwrap().is_err(), is_dropped);
         }
     }

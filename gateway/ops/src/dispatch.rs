@@ -13,7 +13,7 @@ use crate::object::{self, annotation};
 use crate::{bucket, multipart};
 
 /// Authorizes a request and runs its operation's handler.
-pub fn dispatch(
+pub fn authorize_and_dispatch(
     gateway: &Gateway,
     spec: &'static OperationSpec,
     request: GatewayRequest,
@@ -155,13 +155,13 @@ fn handler_for(operation: Operation) -> OperationHandler {
         O::RestoreObject => bucket!(object::refused::reject_restore),
         O::SelectObjectContent => bucket!(object::refused::reject_retired_operation),
         O::GetObjectTorrent => bucket!(object::refused::reject_retired_operation),
-        O::PutBucketAccelerateConfiguration => bucket!(bucket::unsupported::put_acceleration),
+        O::PutBucketAccelerateConfiguration => bucket!(bucket::unsupported::accept_suspended_acceleration),
         O::PutBucketRequestPayment => bucket!(bucket::unsupported::put_request_payment),
         O::DeleteBucketIntelligentTieringConfiguration => {
             unset_configuration!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
         }
         O::GetBucketAccelerateConfiguration => {
-            unset_configuration!(|access| empty_configuration(access, "AccelerateConfiguration"))
+            unset_configuration!(|access| serve_empty_configuration(access, "AccelerateConfiguration"))
         }
         O::GetBucketRequestPayment => unset_configuration!(|access| get_request_payment(access)),
         O::GetBucketIntelligentTieringConfiguration => {

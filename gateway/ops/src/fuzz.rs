@@ -6,8 +6,8 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock;
 use cairn_gateway_protocol::tags::TaggedResource;
 use cairn_gateway_protocol::xml::{
-    XmlDocument, read_cors, read_lifecycle, read_notification, read_tagging, read_website, write_cors, write_lifecycle,
-    write_notification, write_tagging, write_website,
+    XmlDocument, cors_to_xml, lifecycle_to_xml, notification_to_xml, parse_cors_xml, parse_lifecycle_xml,
+    parse_notification_xml, parse_tagging_xml, parse_website_xml, tagging_to_xml, website_to_xml,
 };
 use cairn_storage_testing::inputs::FuzzTarget;
 
@@ -108,12 +108,12 @@ pub fn xml_settings(data: &[u8]) -> bool {
     let is_locked = lock::read_lock_configuration(document).is_ok() | lock::read_legal_hold(document).is_ok();
     is_locked
         | [ANALYTICS, INVENTORY, METRICS].iter().any(|kind| check_configuration(kind, document))
-        | lock::read_retention(document, 0).is_ok()
-        | check_round_trip(document, read_lifecycle, |rules| write_lifecycle(rules))
-        | check_round_trip(document, read_cors, write_cors)
-        | check_round_trip(document, read_notification, |rules| write_notification(rules))
-        | check_round_trip(document, read_website, write_website)
-        | check_round_trip(document, |document| read_tagging(document, TaggedResource::Object), write_tagging)
+        | lock::parse_retention_xml(document, 0).is_ok()
+        | check_round_trip(document, parse_lifecycle_xml, |rules| lifecycle_to_xml(rules))
+        | check_round_trip(document, parse_cors_xml, cors_to_xml)
+        | check_round_trip(document, parse_notification_xml, |rules| notification_to_xml(rules))
+        | check_round_trip(document, parse_website_xml, website_to_xml)
+        | check_round_trip(document, |document| parse_tagging_xml(document, TaggedResource::Object), tagging_to_xml)
         | check_round_trip(document, LoggingConfiguration::parse, |logging| {
             LoggingConfiguration::to_xml(logging.as_ref())
         })

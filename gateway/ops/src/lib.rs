@@ -24,7 +24,7 @@ use http::{Response, StatusCode};
 
 /// Writes `<name><ID>…</ID><DisplayName>…</DisplayName></name>`: an `Owner` or an `Initiator`.
 pub fn write_user(document: &mut XmlDocument, name: &'static str, id: UserId, display_name: &str) {
-    document.open(name).hex_id("ID", id.0).text("DisplayName", display_name).close();
+    document.open(name).hex_id_element("ID", id.0).text_element("DisplayName", display_name).close();
 }
 
 fn no_content() -> Response<Body> {

@@ -111,7 +111,7 @@ fn is_access_lost(error: &S3Error) -> bool {
 /// code is deliberately one that `is_access_lost` does not match, so that the stream is aborted rather than ended
 /// normally.
 fn bucket_deleted_error() -> S3Error {
-    S3Error::with(Code::SlowDown, "A bucket was deleted before its last events were sent.")
+    S3Error::with_message(Code::SlowDown, "A bucket was deleted before its last events were sent.")
 }
 
 impl EventListener {
@@ -260,7 +260,7 @@ impl EventListener {
         let query = queries::DirectoryList { owner, prefix: String::new(), after: None, limit: MAX_FEEDS as u32 };
         match self.gateway.query_root_group(pass, query).await? {
             ListingPage { entries, more: false } => Ok(entries.into_iter().map(Arc::new).collect()),
-            ListingPage { .. } => Err(S3Error::with(
+            ListingPage { .. } => Err(S3Error::with_message(
                 Code::InvalidRequest,
                 format!("There are more than {MAX_FEEDS} buckets. Specify the bucket to listen to."),
             )),
@@ -282,7 +282,7 @@ impl EventListener {
                     // The bucket is being deleted.
                     None if cursor.is_none() => continue,
                     None => {
-                        return Err(S3Error::with(
+                        return Err(S3Error::with_message(
                             Code::SlowDown,
                             "The listener has fallen too far behind. Events were missed; reconnect.",
                         ));
@@ -316,7 +316,7 @@ async fn build_notification(gateway: &Gateway, request: &GatewayRequest, event: 
         Some(sse::decrypt_metadata(&access, object, None).await.ok()?.record)
     };
     let record = timeout(METADATA_LOOKUP_TIMEOUT, look_up).await.ok().flatten();
-    EventNotification::with_record(event, record)
+    EventNotification::with_record_if_matching(event, record)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ const AFTER_PREFIX: u8 = 2;
 const CHECKSUM_LEN: usize = 8;
 
 /// Encodes a listing position as a token.
-pub fn encode_token(position: &ListFrom) -> String {
+pub fn encode_continuation_token(position: &ListFrom) -> String {
     let (kind, text) = match position {
         ListFrom::Start => (AFTER_KEY, ""),
         ListFrom::AfterKey(key) => (AFTER_KEY, key.as_str()),
@@ -27,10 +27,10 @@ pub fn encode_token(position: &ListFrom) -> String {
 }
 
 /// Decodes a token into a listing position. Fails with `InvalidArgument` if it is not a valid token.
-pub fn decode_token(token: &str) -> Result<ListFrom, S3Error> {
+pub fn decode_continuation_token(token: &str) -> Result<ListFrom, S3Error> {
     try_decode_token(token).ok_or_else(|| {
-        S3Error::with(Code::InvalidArgument, "The continuation token provided is incorrect")
-            .detail("ArgumentName", "continuation-token")
+        S3Error::with_message(Code::InvalidArgument, "The continuation token provided is incorrect")
+            .with_detail("ArgumentName", "continuation-token")
     })
 }
 
@@ -65,9 +65,9 @@ mod tests {
             ListFrom::AfterPrefix("a/".to_owned()),
             ListFrom::AfterKey("k".repeat(1_024)),
         ] {
-            let token = encode_token(&position);
+            let token = encode_continuation_token(&position);
             assert!(token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')), "{token}");
-            assert_eq!(decode_token(&token).unwrap(), position);
+            assert_eq!(decode_continuation_token(&token).unwrap(), position);
         }
     }
 
@@ -75,22 +75,22 @@ mod tests {
         #[test]
         fn any_position_round_trips_and_noise_is_rejected(key in ".{1,200}", noise in ".{0,80}") {
             let position = ListFrom::AfterPrefix(key);
-            proptest::prop_assert_eq!(decode_token(&encode_token(&position)).unwrap(), position);
-            proptest::prop_assert!(decode_token(&noise).is_err());
+            proptest::prop_assert_eq!(decode_continuation_token(&encode_continuation_token(&position)).unwrap(), position);
+            proptest::prop_assert!(decode_continuation_token(&noise).is_err());
         }
     }
 
     #[test]
     fn a_token_that_was_tampered_with_is_refused() {
-        let token = encode_token(&ListFrom::AfterKey("some key".to_owned()));
+        let token = encode_continuation_token(&ListFrom::AfterKey("some key".to_owned()));
         for at in 0..token.len() {
             let mut bytes = token.clone().into_bytes();
             bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
             let changed = String::from_utf8(bytes).unwrap();
-            assert_eq!(decode_token(&changed).unwrap_err().code, Code::InvalidArgument, "{at}");
-            assert_eq!(decode_token(&token[..at]).unwrap_err().code, Code::InvalidArgument, "{at}");
+            assert_eq!(decode_continuation_token(&changed).unwrap_err().code, Code::InvalidArgument, "{at}");
+            assert_eq!(decode_continuation_token(&token[..at]).unwrap_err().code, Code::InvalidArgument, "{at}");
         }
-        assert!(decode_token("whatever").is_err());
-        assert!(decode_token("").is_err());
+        assert!(decode_continuation_token("whatever").is_err());
+        assert!(decode_continuation_token("").is_err());
     }
 }

@@ -44,7 +44,7 @@ impl HttpService {
     pub async fn post(&self, headers: HeaderMap, body: Vec<u8>) -> Result<(StatusCode, HeaderMap), CallFailure> {
         let mut response = self.client.post(self.url.clone()).headers(headers).body(body).send().await?;
         // The status has settled the outcome, even if the body is cut off.
-        let _ = read_body(&mut response).await;
+        let _ = read_body_up_to_limit(&mut response).await;
         Ok((response.status(), std::mem::take(response.headers_mut())))
     }
 
@@ -65,11 +65,13 @@ impl HttpService {
             let request = self.client.post(url.clone()).headers(headers.clone()).body(body.clone());
             let mut response = request.send().await?;
             if !matches!(response.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
-                return Ok((response.status(), read_body(&mut response).await?));
+                return Ok((response.status(), read_body_up_to_limit(&mut response).await?));
             }
-            url = redirect_target(&url, response.headers())?;
+            url = safe_redirect_target(&url, response.headers())?;
         }
-        Err(misconfigured(format!("the server redirects more than {MAX_REDIRECTS} times; check api_addr on each node")))
+        Err(misconfiguration_failure(format!(
+            "the server redirects more than {MAX_REDIRECTS} times; check api_addr on each node"
+        )))
     }
 
     /// Whether requests are safe from eavesdropping: they use TLS or stay on this machine.
@@ -79,7 +81,7 @@ impl HttpService {
 }
 
 /// Reads the start of a response's body.
-async fn read_body(response: &mut Response) -> reqwest::Result<Vec<u8>> {
+async fn read_body_up_to_limit(response: &mut Response) -> reqwest::Result<Vec<u8>> {
     let mut body = Vec::new();
     while body.len() < MAX_RESPONSE_LEN
         && let Some(bytes) = response.chunk().await?
@@ -91,12 +93,13 @@ async fn read_body(response: &mut Response) -> reqwest::Result<Vec<u8>> {
 
 /// Returns the URL that a redirect points to. The request carries credentials, so a redirect is rejected if it changes
 /// the scheme, or if it leaves this machine over plain HTTP.
-fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, CallFailure> {
+fn safe_redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, CallFailure> {
     let to = headers.get(header::LOCATION).and_then(|location| from.join(location.to_str().ok()?).ok());
-    let to = to.ok_or_else(|| misconfigured("the server redirects without a valid Location header".to_owned()))?;
+    let to =
+        to.ok_or_else(|| misconfiguration_failure("the server redirects without a valid Location header".to_owned()))?;
     if to.scheme() != from.scheme() || to.scheme() == "http" && !is_certainly_local(&to) {
         let origin = to.origin().ascii_serialization();
-        return Err(misconfigured(format!(
+        return Err(misconfiguration_failure(format!(
             "the server redirects to {origin}; use https for both the server's URL and its api_addr"
         )));
     }
@@ -109,7 +112,7 @@ fn is_certainly_local(url: &Url) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-fn misconfigured(message: String) -> CallFailure {
+fn misconfiguration_failure(message: String) -> CallFailure {
     CallFailure::new(CallFailureKind::Misconfigured, message)
 }
 
@@ -128,7 +131,7 @@ mod tests {
             ("http://127.0.0.1:1/", "http://b.example/", false),
         ] {
             let headers = HeaderMap::from_iter([(header::LOCATION, to.parse().unwrap())]);
-            assert_eq!(redirect_target(&from.parse().unwrap(), &headers).is_ok(), is_followed, "{from} to {to}");
+            assert_eq!(safe_redirect_target(&from.parse().unwrap(), &headers).is_ok(), is_followed, "{from} to {to}");
         }
     }
 }

@@ -58,7 +58,7 @@ impl ArnPattern {
             if head.iter().any(|part| part.variable_keys().next().is_some()) {
                 return Err(format!("{text:?} has a variable before its last part"));
             }
-            if !head[2].is_fixed() {
+            if !head[2].is_literal() {
                 return Err(format!("{text:?} names its service with a wildcard"));
             }
         }
@@ -98,8 +98,8 @@ impl ArnPattern {
     }
 
     /// Whether the pattern has no wildcards and no variables.
-    pub(super) fn is_fixed(&self) -> bool {
-        matches!(self, Self::LiteralHead { resource, .. } if resource.is_fixed())
+    pub(super) fn is_literal(&self) -> bool {
+        matches!(self, Self::LiteralHead { resource, .. } if resource.is_literal())
     }
 
     /// Whether the pattern names exactly one account.
@@ -107,7 +107,7 @@ impl ArnPattern {
         match self {
             Self::Any => false,
             Self::LiteralHead { head, .. } => !head.ends_with("::"),
-            Self::WildcardHead { head, .. } => head[4].is_fixed() && !head[4].may_match(""),
+            Self::WildcardHead { head, .. } => head[4].is_literal() && !head[4].may_match(""),
         }
     }
 

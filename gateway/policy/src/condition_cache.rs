@@ -22,7 +22,7 @@ pub(crate) fn is_per_resource_key(key: &str) -> bool {
 pub(crate) struct StatementId(u64);
 
 impl StatementId {
-    pub(super) fn next() -> Self {
+    pub(super) fn new_unique() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
     }

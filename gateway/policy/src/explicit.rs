@@ -14,7 +14,7 @@ impl PolicyStatement {
     }
 
     fn covers_action(&self, action: &str) -> bool {
-        self.actions.covers(|pattern| pattern.matches(action))
+        self.actions.matches_honoring_negation(|pattern| pattern.matches(action))
     }
 }
 

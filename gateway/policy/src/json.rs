@@ -133,7 +133,7 @@ impl LocatedJson {
     }
 
     /// Returns the items of a non-empty list, or a single value as one item.
-    pub(super) fn into_items(self) -> Result<Vec<LocatedJson>, PolicyError> {
+    pub(super) fn into_one_or_more(self) -> Result<Vec<LocatedJson>, PolicyError> {
         match self.value {
             PolicyJson::List(values) if values.is_empty() => Err(self.path.error("is an empty list")),
             PolicyJson::List(values) => {

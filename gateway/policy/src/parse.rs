@@ -46,7 +46,7 @@ pub(crate) fn parse_policy(json: &[u8], kind: PolicyKind) -> Result<Policy, Poli
         version.map(|version| version.parse_with(|text| version_allows_variables(&text))).transpose()?.unwrap_or(false);
     fields.take("Id").map(LocatedJson::into_string).transpose()?;
     let rules = ParseRules { kind, allow_variables };
-    let statements = fields.require("Statement")?.into_items()?;
+    let statements = fields.require("Statement")?.into_one_or_more()?;
     let statements =
         statements.into_iter().map(|element| parse_statement(element, rules)).collect::<Result<Box<[_]>, _>>()?;
     if kind != PolicyKind::Bucket {
@@ -116,7 +116,7 @@ fn parse_statement(element: LocatedJson, rules: ParseRules) -> Result<PolicyStat
         Some(element) => parse_conditions(element, rules.allow_variables)?,
         None => [].into(),
     };
-    Ok(PolicyStatement { id: StatementId::next(), path, sid, effect, principals, actions, resources, conditions })
+    Ok(PolicyStatement { id: StatementId::new_unique(), path, sid, effect, principals, actions, resources, conditions })
 }
 
 /// Validates a Sid. IAM allows only letters and digits, while S3 allows any text in a bucket policy.
@@ -166,7 +166,7 @@ fn parse_principal_entry((kind, element): (String, LocatedJson)) -> Result<Vec<N
         return Err(element.path.error("is not a valid principal type"));
     }
     element
-        .into_items()?
+        .into_one_or_more()?
         .into_iter()
         .map(|element| element.into_string()?.parse_with(|name| NamedPrincipal::parse(&kind, &name)))
         .collect()
@@ -182,7 +182,7 @@ struct ParsedActions {
 fn parse_actions(element: LocatedJson) -> Result<ParsedActions, PolicyError> {
     let mut may_omit_resource = true;
     let mut patterns = Vec::new();
-    for element in element.into_items()? {
+    for element in element.into_one_or_more()? {
         patterns.push(element.into_string()?.parse_with(|text| {
             may_omit_resource &= text.starts_with("admin:") || text.starts_with("kms:");
             parse_action(&text)
@@ -226,7 +226,7 @@ fn parse_conditions(element: LocatedJson, allow_variables: bool) -> Result<Box<[
                 return Err(values.path.error("differs from another condition key only in case"));
             }
             let values =
-                values.into_items()?.into_iter().map(LocatedJson::into_scalar_text).collect::<Result<_, _>>()?;
+                values.into_one_or_more()?.into_iter().map(LocatedJson::into_scalar_text).collect::<Result<_, _>>()?;
             conditions.push(operator.build_condition(&json_path, &key, values, allow_variables)?);
         }
     }
@@ -238,7 +238,7 @@ fn parse_strings<T>(
     element: LocatedJson,
     parse: impl Fn(String) -> Result<T, String>,
 ) -> Result<Box<[T]>, PolicyError> {
-    element.into_items()?.into_iter().map(|element| element.into_string()?.parse_with(&parse)).collect()
+    element.into_one_or_more()?.into_iter().map(|element| element.into_string()?.parse_with(&parse)).collect()
 }
 
 /// An element such as `Action`, or its negation such as `NotAction`.

@@ -200,8 +200,8 @@ impl PolicyPattern {
     }
 
     /// Whether the pattern has no wildcards and no variables.
-    pub(super) fn is_fixed(&self) -> bool {
-        matches!(self, Self::Fixed(glob) if glob.is_fixed())
+    pub(super) fn is_literal(&self) -> bool {
+        matches!(self, Self::Fixed(glob) if glob.is_literal())
     }
 
     /// Returns the text before the first wildcard or variable.
@@ -363,7 +363,7 @@ impl Glob {
     }
 
     /// Whether the pattern has neither `*` nor `?`.
-    fn is_fixed(&self) -> bool {
+    fn is_literal(&self) -> bool {
         !self.code.iter().any(|byte| [STAR_BYTE, QUESTION_BYTE].contains(byte))
     }
 }

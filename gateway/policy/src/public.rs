@@ -67,11 +67,11 @@ fn public_source_ranges(statement: &PolicyStatement) -> Option<&[IpNetwork]> {
 fn restricts_callers(condition: &PolicyCondition) -> bool {
     match (&*condition.key, &condition.test) {
         ("s3:dataaccesspointarn", ConditionTest::Arn(arns)) => arns.iter().all(|arn| arn.has_fixed_account()),
-        ("s3:dataaccesspointarn", ConditionTest::Text(texts)) => texts.iter().all(|text| text.is_fixed()),
+        ("s3:dataaccesspointarn", ConditionTest::Text(texts)) => texts.iter().all(|text| text.is_literal()),
         (key, ConditionTest::Text(texts)) if RESTRICTING_KEYS.contains(&key) => {
-            texts.iter().all(|text| text.is_fixed() && !text.may_match(ANONYMOUS))
+            texts.iter().all(|text| text.is_literal() && !text.may_match(ANONYMOUS))
         }
-        (key, ConditionTest::Arn(arns)) if RESTRICTING_KEYS.contains(&key) => arns.iter().all(|arn| arn.is_fixed()),
+        (key, ConditionTest::Arn(arns)) if RESTRICTING_KEYS.contains(&key) => arns.iter().all(|arn| arn.is_literal()),
         _ => false,
     }
 }

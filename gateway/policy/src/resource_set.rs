@@ -29,7 +29,7 @@ impl PolicyStatement {
             true => is_deny,
             false => condition.is_satisfied(request, self.effect),
         };
-        self.resources.covers(matches) && self.conditions.iter().all(is_satisfied)
+        self.resources.matches_honoring_negation(matches) && self.conditions.iter().all(is_satisfied)
     }
 }
 

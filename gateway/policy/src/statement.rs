@@ -31,7 +31,7 @@ pub(crate) struct ElementPatterns<P> {
 }
 
 impl<P> ElementPatterns<P> {
-    pub(super) fn covers(&self, matches: impl FnMut(&P) -> bool) -> bool {
+    pub(super) fn matches_honoring_negation(&self, matches: impl FnMut(&P) -> bool) -> bool {
         self.any_of.iter().any(matches) != self.is_negated
     }
 }
@@ -40,7 +40,7 @@ impl PolicyStatement {
     /// Returns a statement that denies everything to everybody.
     pub(super) fn deny_all() -> Self {
         Self {
-            id: StatementId::next(),
+            id: StatementId::new_unique(),
             path: Box::default(),
             sid: None,
             effect: Effect::Deny,
@@ -71,7 +71,7 @@ impl PolicyStatement {
         let covers_resource = match () {
             () if request.is_any_deferred(variable_keys()) => is_allow,
             () if request.is_any_ambiguous(variable_keys()) => !is_allow,
-            () => resources.covers(matches),
+            () => resources.matches_honoring_negation(matches),
         };
         let is_satisfied = |condition: &PolicyCondition| match () {
             () if request.is_any_unknown(condition.condition_keys()) => !is_allow,
@@ -88,7 +88,7 @@ impl PolicyStatement {
 
     /// Returns how the statement matches the principal if it covers the action, ignoring resources and conditions.
     pub(super) fn match_principal_and_action(&self, principal: &Principal, action: &str) -> Option<PrincipalMatch> {
-        if !self.actions.covers(|pattern| pattern.matches(action)) {
+        if !self.actions.matches_honoring_negation(|pattern| pattern.matches(action)) {
             return None;
         }
         self.principals

@@ -38,6 +38,6 @@ impl Policy {
 /// owner: `repo:OWNER/`, `repo:OWNER@ID/`, `repository_owner:OWNER:`. A wildcard before the character that ends the
 /// owner would also match names that anyone can register.
 fn names_repository_owner(subject: &PolicyPattern) -> bool {
-    subject.is_fixed()
+    subject.is_literal()
         || subject.literal_prefix().split_once(':').is_some_and(|(_, rest)| rest.contains(['/', '@', ':']))
 }

@@ -73,7 +73,7 @@ pub fn parse_website_redirect(headers: &HeaderMap) -> Result<Option<String>, S3E
     }
     if redirect.len() > MAX_WEBSITE_REDIRECT_LEN {
         let problem = format!("The website redirect location cannot be longer than {MAX_WEBSITE_REDIRECT_LEN} bytes.");
-        return Err(S3Error::with(Code::InvalidRedirectLocation, problem));
+        return Err(S3Error::with_message(Code::InvalidRedirectLocation, problem));
     }
     Err(Code::InvalidRedirectLocation.into())
 }
@@ -130,9 +130,9 @@ fn override_headers_with(
     for (parameter, name) in &RESPONSE_OVERRIDES {
         let Some(text) = query.get(parameter) else { continue };
         let invalid = |problem: &str| {
-            S3Error::with(Code::InvalidArgument, problem)
-                .detail("ArgumentName", *parameter)
-                .detail("ArgumentValue", text)
+            S3Error::with_message(Code::InvalidArgument, problem)
+                .with_detail("ArgumentName", *parameter)
+                .with_detail("ArgumentValue", text)
         };
         let bytes = encode(parameter, text);
         let bytes = bytes.ok_or_else(|| invalid("Header value cannot be represented using ISO-8859-1."))?;
@@ -226,8 +226,8 @@ fn parse_user_metadata(headers: &HeaderMap) -> Result<Vec<(String, String)>, S3E
     }
     if size > MAX_USER_METADATA_LEN {
         return Err(S3Error::from(Code::MetadataTooLarge)
-            .detail("Size", size.to_string())
-            .detail("MaxSizeAllowed", MAX_USER_METADATA_LEN.to_string()));
+            .with_detail("Size", size.to_string())
+            .with_detail("MaxSizeAllowed", MAX_USER_METADATA_LEN.to_string()));
     }
     // Header order is unspecified, but a stored record must be deterministic.
     user.sort();

@@ -32,14 +32,14 @@ pub fn is_valid(name: &str) -> bool {
 }
 
 /// Returns the name of the read-only bucket that shows `bucket` at a snapshot or a time.
-pub fn view_name(bucket: &str, point_name: &str) -> String {
+pub fn history_view_name(bucket: &str, point_name: &str) -> String {
     [bucket, VIEW_SEPARATOR, point_name].concat()
 }
 
 /// Splits `BUCKET_at_SNAPSHOT` or `BUCKET_at_20261227T101500Z` into the bucket and the moment. Returns `None` for any
 /// other name.
 #[inline]
-pub fn parse_view(name: &str) -> Option<(&str, HistoryPoint)> {
+pub fn parse_history_view_name(name: &str) -> Option<(&str, HistoryPoint)> {
     if !name.as_bytes().contains(&b'_') {
         return None;
     }
@@ -48,8 +48,8 @@ pub fn parse_view(name: &str) -> Option<(&str, HistoryPoint)> {
 }
 
 /// Returns the bucket that the view `name` shows, or `name` itself if it is not a view.
-pub fn without_view(name: &str) -> &str {
-    parse_view(name).map_or(name, |(bucket, _)| bucket)
+pub fn strip_view_suffix(name: &str) -> &str {
+    parse_history_view_name(name).map_or(name, |(bucket, _)| bucket)
 }
 
 /// Parses `now`, a time in UTC such as `20261227T101500Z`, or the name of a snapshot. A time may be in lower case, as
@@ -86,11 +86,14 @@ mod tests {
     #[test]
     fn a_view_names_a_bucket_and_a_snapshot_or_a_time() {
         let time = HistoryPoint::Time(1_798_366_500_000);
-        assert_eq!(parse_view("my.bucket_at_v-1"), Some(("my.bucket", HistoryPoint::Snapshot("v-1".to_owned()))));
-        assert_eq!(parse_view("abc_at_20261227T101500Z"), Some(("abc", time.clone())));
-        assert_eq!(parse_view("abc_at_20261227t101500z"), Some(("abc", time)));
-        assert!(!is_valid(&view_name("abc", "v-1")));
-        assert_eq!([without_view("abc_at_v-1"), without_view("abc")], ["abc"; 2]);
+        assert_eq!(
+            parse_history_view_name("my.bucket_at_v-1"),
+            Some(("my.bucket", HistoryPoint::Snapshot("v-1".to_owned())))
+        );
+        assert_eq!(parse_history_view_name("abc_at_20261227T101500Z"), Some(("abc", time.clone())));
+        assert_eq!(parse_history_view_name("abc_at_20261227t101500z"), Some(("abc", time)));
+        assert!(!is_valid(&history_view_name("abc", "v-1")));
+        assert_eq!([strip_view_suffix("abc_at_v-1"), strip_view_suffix("abc")], ["abc"; 2]);
     }
 
     #[test]
@@ -110,7 +113,7 @@ mod tests {
             "abc_at_+0261227T101500Z",
             "abc_at_202612éT101500Z",
         ] {
-            assert_eq!(parse_view(name), None, "{name}");
+            assert_eq!(parse_history_view_name(name), None, "{name}");
         }
     }
 

@@ -17,7 +17,7 @@ pub struct SettingDescription {
     pub subresource: Option<&'static str>,
 }
 
-pub const fn describe_setting(setting: BucketSetting) -> SettingDescription {
+pub const fn setting_names(setting: BucketSetting) -> SettingDescription {
     let (name, subresource) = match setting {
         BucketSetting::Policy => ("policy", Some("policy")),
         BucketSetting::PublicAccessBlock => ("public_access_block", Some("publicAccessBlock")),
@@ -48,7 +48,7 @@ pub const fn describe_setting(setting: BucketSetting) -> SettingDescription {
 
 /// Returns whether `document`, a successful response for the setting's subresource, differs from that of a new bucket.
 /// A document that is not XML counts as configured, unless it is empty.
-pub fn is_configured(setting: BucketSetting, document: &[u8]) -> bool {
+pub fn differs_from_default(setting: BucketSetting, document: &[u8]) -> bool {
     let Ok(root) = XmlElement::parse(document) else { return !document.trim_ascii().is_empty() };
     match setting {
         BucketSetting::OwnershipControls => {

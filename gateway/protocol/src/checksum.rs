@@ -115,7 +115,7 @@ pub fn parse_algorithm_header(headers: &HeaderMap) -> Result<Option<ChecksumAlgo
     let message = "Checksum algorithm provided is unsupported. Please try again with any of the valid types: [CRC32, \
                    CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH128, XXHASH3, XXHASH64]";
     let algorithm = value.to_str().ok().and_then(algorithm_from_name);
-    algorithm.map(Some).ok_or_else(|| S3Error::with(Code::InvalidRequest, message))
+    algorithm.map(Some).ok_or_else(|| S3Error::with_message(Code::InvalidRequest, message))
 }
 
 /// Returns whether part checksums can be combined into a full-object checksum, which is true only for CRCs.
@@ -142,7 +142,7 @@ pub fn decode_checksum(algorithm: ChecksumAlgorithm, text: &str) -> Option<Bytes
 }
 
 /// Formats a checksum as S3 does: base64, followed by `-` and the part count if it is composite.
-pub fn encode_checksum(checksum: &Checksum, parts: Option<u16>) -> String {
+pub fn format_checksum_base64(checksum: &Checksum, parts: Option<u16>) -> String {
     let mut text = BASE64.encode(&checksum.value);
     if let (ChecksumKind::Composite, Some(parts)) = (checksum.kind, parts) {
         text.push_str(&format!("-{parts}"));
@@ -188,7 +188,7 @@ impl RequestedChecksum {
                 continue;
             }
             let algorithm = algorithm_from_name(suffix).ok_or_else(|| {
-                S3Error::with(
+                S3Error::with_message(
                     Code::InvalidRequest,
                     "The algorithm type you specified in x-amz-checksum- header is invalid.",
                 )
@@ -203,7 +203,7 @@ impl RequestedChecksum {
                 let algorithm =
                     algorithm.and_then(|_| algorithm_from_name(&name[HEADER_PREFIX.len()..])).ok_or_else(|| {
                         let message = "The value specified in the x-amz-trailer header is not supported";
-                        S3Error::with(Code::InvalidRequest, message)
+                        S3Error::with_message(Code::InvalidRequest, message)
                     })?;
                 requested.set_once(algorithm, ExpectedChecksum::Trailer)?;
             }
@@ -216,7 +216,7 @@ impl RequestedChecksum {
                 (Some(declared), Some(existing)) if declared == existing => {}
                 _ => {
                     let message = format!("Value for {header} header is invalid.");
-                    return Err(S3Error::with(Code::InvalidRequest, message));
+                    return Err(S3Error::with_message(Code::InvalidRequest, message));
                 }
             }
         }
@@ -233,7 +233,7 @@ impl RequestedChecksum {
     fn set_once(&mut self, algorithm: ChecksumAlgorithm, expected: ExpectedChecksum) -> Result<(), S3Error> {
         if self.algorithm.is_some() {
             let message = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
-            return Err(S3Error::with(Code::InvalidRequest, message));
+            return Err(S3Error::with_message(Code::InvalidRequest, message));
         }
         *self = Self { algorithm: Some(algorithm), expected };
         Ok(())
@@ -249,7 +249,10 @@ impl RequestedChecksum {
             ExpectedChecksum::Trailer => {
                 let header = header_name(computed.algorithm);
                 let value = trailers.get(&header).ok_or_else(|| {
-                    S3Error::with(Code::InvalidRequest, format!("The trailer {header} was declared but not sent."))
+                    S3Error::with_message(
+                        Code::InvalidRequest,
+                        format!("The trailer {header} was declared but not sent."),
+                    )
                 })?;
                 parse_checksum_value(computed.algorithm, value)?
             }
@@ -258,7 +261,10 @@ impl RequestedChecksum {
             return Ok(());
         }
         let name = algorithm_name(computed.algorithm);
-        Err(S3Error::with(Code::BadDigest, format!("The {name} you specified did not match the calculated checksum.")))
+        Err(S3Error::with_message(
+            Code::BadDigest,
+            format!("The {name} you specified did not match the calculated checksum."),
+        ))
     }
 }
 
@@ -266,7 +272,7 @@ impl RequestedChecksum {
 fn parse_checksum_value(algorithm: ChecksumAlgorithm, value: &HeaderValue) -> Result<Bytes, S3Error> {
     value.to_str().ok().and_then(|text| decode_checksum(algorithm, text.trim())).ok_or_else(|| {
         let message = format!("Value for {} header is invalid.", header_name(algorithm));
-        S3Error::with(Code::InvalidRequest, message)
+        S3Error::with_message(Code::InvalidRequest, message)
     })
 }
 
@@ -275,7 +281,8 @@ pub fn parse_content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Erro
     let Some(value) = headers.get(CONTENT_MD5) else { return Ok(None) };
     let raw = BASE64.decode(value.as_bytes().trim_ascii()).ok();
     let md5 = raw.and_then(|raw| <[u8; 16]>::try_from(raw).ok());
-    md5.map(Some).ok_or_else(|| S3Error::with(Code::InvalidDigest, "The Content-MD5 you specified was invalid."))
+    md5.map(Some)
+        .ok_or_else(|| S3Error::with_message(Code::InvalidDigest, "The Content-MD5 you specified was invalid."))
 }
 
 /// Incremental state of one checksum.

@@ -48,9 +48,9 @@ fn the_five_newer_algorithms_match_their_test_vectors() {
 
 #[test]
 fn empty_input_has_the_checksums_that_clients_send() {
-    assert_eq!(encode_checksum(&compute(ChecksumAlgorithm::Crc32, b""), None), "AAAAAA==");
-    assert_eq!(encode_checksum(&compute(ChecksumAlgorithm::Crc32c, b""), None), "AAAAAA==");
-    assert_eq!(encode_checksum(&compute(ChecksumAlgorithm::Crc64Nvme, b""), None), "AAAAAAAAAAA=");
+    assert_eq!(format_checksum_base64(&compute(ChecksumAlgorithm::Crc32, b""), None), "AAAAAA==");
+    assert_eq!(format_checksum_base64(&compute(ChecksumAlgorithm::Crc32c, b""), None), "AAAAAA==");
+    assert_eq!(format_checksum_base64(&compute(ChecksumAlgorithm::Crc64Nvme, b""), None), "AAAAAAAAAAA=");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_composite_is_the_checksum_of_the_parts_checksums() {
     let joined = [parts[0].value.as_ref(), parts[1].value.as_ref()].concat();
     assert_eq!(whole.value, compute(ChecksumAlgorithm::Sha256, &joined).value);
     assert_eq!(whole.kind, ChecksumKind::Composite);
-    assert!(encode_checksum(&whole, Some(2)).ends_with("=-2"));
+    assert!(format_checksum_base64(&whole, Some(2)).ends_with("=-2"));
 }
 
 #[test]

@@ -62,9 +62,12 @@ impl CopySource {
 }
 
 fn invalid_source_error(text: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, "Copy Source must mention the source bucket and key: sourcebucket/sourcekey")
-        .detail("ArgumentName", "x-amz-copy-source")
-        .detail("ArgumentValue", text)
+    S3Error::with_message(
+        Code::InvalidArgument,
+        "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
+    )
+    .with_detail("ArgumentName", "x-amz-copy-source")
+    .with_detail("ArgumentValue", text)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl CorsRule {
     /// # Errors
     /// `InvalidRequest` for an unsupported method, an invalid wildcard or an invalid header name.
     pub fn validate(&self) -> Result<(), S3Error> {
-        let invalid = |problem: String| Err(S3Error::with(Code::InvalidRequest, problem));
+        let invalid = |problem: String| Err(S3Error::with_message(Code::InvalidRequest, problem));
         if let Some(method) = self.methods.iter().find(|method| !SUPPORTED_METHODS.contains(&method.as_str())) {
             return invalid(format!("Found unsupported HTTP method in CORS config. Unsupported method is {method}"));
         }
@@ -112,7 +112,7 @@ impl CorsConfiguration {
     }
 
     /// Adds the CORS headers to a response. Returns false if no rule allows the request.
-    pub fn add_headers(&self, request: &CorsRequest<'_>, response_headers: &mut HeaderMap) -> bool {
+    pub fn add_headers_if_allowed(&self, request: &CorsRequest<'_>, response_headers: &mut HeaderMap) -> bool {
         const VARY_VALUE: HeaderValue =
             HeaderValue::from_static("Origin, Access-Control-Request-Headers, Access-Control-Request-Method");
         response_headers.append(VARY, VARY_VALUE);
@@ -167,7 +167,7 @@ mod tests {
     fn allowed_origin(rules: &[CorsRule], origin: &str, method: &str, headers: &str) -> Option<String> {
         let mut response_headers = HeaderMap::new();
         let is_allowed = CorsConfiguration(rules.to_vec())
-            .add_headers(&CorsRequest { origin, method, headers }, &mut response_headers);
+            .add_headers_if_allowed(&CorsRequest { origin, method, headers }, &mut response_headers);
         assert!(response_headers.contains_key(VARY), "Vary is set whether or not the request is allowed");
         let origin = response_headers.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.to_str().unwrap().to_owned());
         assert_eq!(origin.is_some(), is_allowed);
@@ -207,7 +207,7 @@ mod tests {
         (exposing.exposed, exposing.max_age_seconds) = (vec!["ETag".to_owned(), "x-a".to_owned()], Some(60));
         let request = CorsRequest { origin: "http://a", method: "PUT", headers: "Content-Type" };
         let mut response_headers = HeaderMap::new();
-        assert!(CorsConfiguration(vec![exposing]).add_headers(&request, &mut response_headers));
+        assert!(CorsConfiguration(vec![exposing]).add_headers_if_allowed(&request, &mut response_headers));
         assert_eq!(response_headers[ACCESS_CONTROL_ALLOW_HEADERS], "content-type");
         assert_eq!(response_headers[ACCESS_CONTROL_EXPOSE_HEADERS], "ETag, x-a");
         assert_eq!(response_headers[ACCESS_CONTROL_MAX_AGE], "60");

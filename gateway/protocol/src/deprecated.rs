@@ -1,17 +1,19 @@
 //! The released names of renamed types, methods and constants. No other code in the workspace uses them.
 
+use std::fmt;
+
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_policy::{ConditionContext, IpNetwork};
-use cairn_storage_api::meta::record::{BucketObjectLock, Checksum, ChecksumAlgorithm, VersionSelector};
+use cairn_storage_api::meta::record::{BucketObjectLock, Checksum, ChecksumAlgorithm, ETag, VersionSelector};
 use cairn_storage_base::types::UserId;
 use http::{HeaderMap, Response};
 
 use crate::acl::{Acl, AclCaller, AclPermission, CannedAcl, Grantee, ObjectOwnership, RequestedAcl};
-use crate::auth::{SignatureLocation, SignatureRules, SignedRequest};
+use crate::auth::{AuthError, AwsChunkedDecoder, SignatureLocation, SignatureRules, SignedRequest};
 use crate::checksum::RequestedChecksum;
-use crate::cors::{CorsConfiguration, CorsRule};
-use crate::error::S3Error;
+use crate::cors::{CorsConfiguration, CorsRequest, CorsRule};
+use crate::error::{Code, S3Error};
 use crate::lock::RequestedLock;
 use crate::operation::{RequestTarget, RequestedVersion, ResourceLevel};
 use crate::origin::{ClientOrigin, RemotePeer};
@@ -21,6 +23,16 @@ use crate::website::{WebsiteConfiguration, WebsiteRequest};
 use crate::xml::{KeyEncoding, XmlDocument, XmlElement, XmlReader, XmlSchema};
 
 impl Acl {
+    #[deprecated(note = "renamed to `encode_unless_default`")]
+    pub fn encode(&self, owner: UserId) -> Option<Bytes> {
+        self.encode_unless_default(owner)
+    }
+
+    #[deprecated(note = "renamed to `decode_or_owner_only`")]
+    pub fn decode(bytes: Option<&Bytes>, owner: UserId) -> Self {
+        Self::decode_or_owner_only(bytes, owner)
+    }
+
     #[deprecated(note = "renamed to `owner_only`")]
     pub fn of_owner(owner: UserId) -> Self {
         Self::owner_only(owner)
@@ -79,6 +91,11 @@ impl ClientOrigin {
 }
 
 impl ConditionKeySet {
+    #[deprecated(note = "renamed to `union`")]
+    pub const fn and(self, other: Self) -> Self {
+        self.union(other)
+    }
+
     #[deprecated(note = "renamed to `contains`")]
     pub const fn has(self, other: Self) -> bool {
         self.contains(other)
@@ -96,6 +113,11 @@ impl ConditionKeySet {
 }
 
 impl CorsConfiguration {
+    #[deprecated(note = "renamed to `add_headers_if_allowed`")]
+    pub fn add_headers(&self, request: &CorsRequest<'_>, response_headers: &mut HeaderMap) -> bool {
+        self.add_headers_if_allowed(request, response_headers)
+    }
+
     #[deprecated(note = "renamed to `memory_size`")]
     pub fn weight(&self) -> usize {
         self.memory_size()
@@ -117,6 +139,16 @@ impl Grantee {
 }
 
 impl ObjectOwnership {
+    #[deprecated(note = "renamed to `enables_acls`")]
+    pub fn has_acls(self) -> bool {
+        self.enables_acls()
+    }
+
+    #[deprecated(note = "renamed to `encode_unless_default`")]
+    pub fn encode(self) -> Option<Bytes> {
+        self.encode_unless_default()
+    }
+
     #[deprecated(note = "renamed to `from_name`")]
     pub fn named(name: &str) -> Option<Self> {
         Self::from_name(name)
@@ -124,6 +156,11 @@ impl ObjectOwnership {
 }
 
 impl OperationSpec {
+    #[deprecated(note = "renamed to `required_actions`")]
+    pub fn actions(&self, version: &RequestedVersion) -> &'static [&'static str] {
+        self.required_actions(version)
+    }
+
     #[deprecated(note = "renamed to `is_implemented`")]
     pub fn is_built(&self) -> bool {
         self.is_implemented()
@@ -191,6 +228,16 @@ impl RequestedVersion {
 }
 
 impl S3Error {
+    #[deprecated(note = "renamed to `with_message`")]
+    pub fn with(code: Code, message: impl Into<String>) -> Self {
+        Self::with_message(code, message)
+    }
+
+    #[deprecated(note = "renamed to `with_detail`")]
+    pub fn detail(self, name: &'static str, value: impl Into<String>) -> Self {
+        self.with_detail(name, value)
+    }
+
     #[deprecated(note = "renamed to `with_header`")]
     pub fn header(self, name: http::HeaderName, value: http::HeaderValue) -> Self {
         self.with_header(name, value)
@@ -217,6 +264,11 @@ impl SignedRequest {
 }
 
 impl TagSet {
+    #[deprecated(note = "renamed to `encode_unless_empty`")]
+    pub fn encode(&self) -> Option<Bytes> {
+        self.encode_unless_empty()
+    }
+
     #[deprecated(note = "renamed to `has_replace_directive`")]
     pub fn are_replaced(headers: &HeaderMap) -> Result<bool, S3Error> {
         Self::has_replace_directive(headers)
@@ -246,6 +298,36 @@ impl WebsiteConfiguration {
 }
 
 impl XmlDocument {
+    #[deprecated(note = "renamed to `text_element`")]
+    pub fn text(&mut self, name: &'static str, value: &str) -> &mut Self {
+        self.text_element(name, value)
+    }
+
+    #[deprecated(note = "renamed to `optional_element`")]
+    pub fn text_opt(&mut self, name: &'static str, value: Option<&str>) -> &mut Self {
+        self.optional_element(name, value)
+    }
+
+    #[deprecated(note = "renamed to `display_element`")]
+    pub fn display(&mut self, name: &'static str, value: impl fmt::Display) -> &mut Self {
+        self.display_element(name, value)
+    }
+
+    #[deprecated(note = "renamed to `number_element`")]
+    pub fn number(&mut self, name: &'static str, number: u64) -> &mut Self {
+        self.number_element(name, number)
+    }
+
+    #[deprecated(note = "renamed to `etag_element`")]
+    pub fn etag(&mut self, name: &'static str, etag: ETag) -> &mut Self {
+        self.etag_element(name, etag)
+    }
+
+    #[deprecated(note = "renamed to `time_element`")]
+    pub fn time(&mut self, name: &'static str, at_ms: u64) -> &mut Self {
+        self.time_element(name, at_ms)
+    }
+
     #[deprecated(note = "renamed to `with_namespace`")]
     pub fn within(root: &'static str, namespace: &str) -> Self {
         Self::with_namespace(root, namespace)
@@ -271,19 +353,19 @@ impl XmlDocument {
         self.write_text(value)
     }
 
-    #[deprecated(note = "renamed to `static_text`")]
+    #[deprecated(note = "renamed to `unescaped_element`")]
     pub fn word(&mut self, name: &'static str, word: &'static str) -> &mut Self {
-        self.static_text(name, word)
+        self.unescaped_element(name, word)
     }
 
-    #[deprecated(note = "renamed to `hex_id`")]
+    #[deprecated(note = "renamed to `hex_id_element`")]
     pub fn id(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
-        self.hex_id(name, id)
+        self.hex_id_element(name, id)
     }
 
-    #[deprecated(note = "renamed to `encoded_text`")]
+    #[deprecated(note = "renamed to `encoded_element`")]
     pub fn encoded(&mut self, name: &'static str, value: &str, encoding: KeyEncoding) -> &mut Self {
-        self.encoded_text(name, value, encoding)
+        self.encoded_element(name, value, encoding)
     }
 
     #[deprecated(note = "renamed to `into_response`")]
@@ -332,14 +414,14 @@ impl<'a> XmlReader<'a> {
         self.parse_with(parse)
     }
 
-    #[deprecated(note = "renamed to `next_child`")]
+    #[deprecated(note = "renamed to `enter_next_child`")]
     pub fn child(&mut self) -> Result<Option<String>, S3Error> {
-        self.next_child()
+        self.enter_next_child()
     }
 
-    #[deprecated(note = "renamed to `read_text`")]
+    #[deprecated(note = "renamed to `read_text_and_leave`")]
     pub fn text(&mut self) -> Result<String, S3Error> {
-        self.read_text()
+        self.read_text_and_leave()
     }
 
     #[deprecated(note = "renamed to `skip_element`")]
@@ -356,4 +438,16 @@ impl<'a> XmlReader<'a> {
 pub(crate) mod table {
     #[deprecated(note = "renamed to `OperationSpec`")]
     pub type Row = crate::table::OperationSpec;
+}
+
+impl AwsChunkedDecoder {
+    #[deprecated(note = "renamed to `decode_into`")]
+    pub fn push(&mut self, input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
+        self.decode_into(input, out)
+    }
+
+    #[deprecated(note = "renamed to `finish_and_verify_trailers`")]
+    pub fn finish(self) -> Result<HeaderMap, AuthError> {
+        self.finish_and_verify_trailers()
+    }
 }

@@ -245,12 +245,12 @@ impl S3Error {
     }
 
     /// Creates an error with a custom message.
-    pub fn with(code: Code, message: impl Into<String>) -> Self {
+    pub fn with_message(code: Code, message: impl Into<String>) -> Self {
         Self { message: Some(message.into()), ..Self::new(code) }
     }
 
     /// Adds an element to the XML error response.
-    pub fn detail(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub fn with_detail(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.details.push((name, value.into()));
         self
     }
@@ -294,7 +294,7 @@ impl From<ServiceError> for S3Error {
             ServiceError::Unavailable => Code::ServiceUnavailable.into(),
             ServiceError::Busy => Code::SlowDown.into(),
             ServiceError::Full => Code::StorageFull.into(),
-            ServiceError::WrongCluster(problem) => Self::with(Code::ServiceUnavailable, problem),
+            ServiceError::WrongCluster(problem) => Self::with_message(Code::ServiceUnavailable, problem),
             ServiceError::Refused(reason) => {
                 tracing::error!(reason, "metadata group rejected a request from this gateway");
                 Code::InternalError.into()
@@ -325,36 +325,36 @@ pub fn lost_race_error(message: Option<&str>) -> S3Error {
 
 /// Returns `NoSuchBucket` for the bucket `name`.
 pub fn no_such_bucket(name: &str) -> S3Error {
-    S3Error::new(Code::NoSuchBucket).detail("BucketName", name)
+    S3Error::new(Code::NoSuchBucket).with_detail("BucketName", name)
 }
 
 /// Returns `InvalidArgument` with this message.
 pub fn invalid_argument(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
+    S3Error::with_message(Code::InvalidArgument, problem)
 }
 
 /// Returns `NotImplemented` for the named feature.
 pub fn not_implemented(feature: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {feature}"))
+    S3Error::with_message(Code::NotImplemented, format!("Cairn does not implement this yet: {feature}"))
 }
 
 /// Logs a rejection that the caller has no S3 error for, and returns `InternalError`.
 #[track_caller]
-pub fn unexpected_rejection(rejection: Rejection) -> S3Error {
+pub fn log_unexpected_rejection(rejection: Rejection) -> S3Error {
     let location = std::panic::Location::caller();
     tracing::error!(%rejection, %location, "metadata group rejected a command for a reason that has no S3 error");
     Code::InternalError.into()
 }
 
 /// Logs that a metadata group lacks, or cannot decode, the state with this name, and returns `InternalError`.
-pub fn unexpected_state(question: &'static str) -> S3Error {
+pub fn log_unexpected_state(question: &'static str) -> S3Error {
     tracing::error!(question, "unexpected response from a metadata group");
     Code::InternalError.into()
 }
 
 /// Logs data of a Raft group that contradicts the request, and returns `InternalError`.
 #[track_caller]
-pub fn unexpected_response(response: &impl std::fmt::Debug) -> S3Error {
+pub fn log_unexpected_response(response: &impl std::fmt::Debug) -> S3Error {
     let response = variant_name(response);
     let location = std::panic::Location::caller();
     tracing::error!(response, %location, "metadata group returned an unexpected response type");
@@ -367,7 +367,7 @@ fn variant_name(value: &impl std::fmt::Debug) -> String {
 }
 
 pub fn no_such_upload(id: &str) -> S3Error {
-    S3Error::from(Code::NoSuchUpload).detail("UploadId", id)
+    S3Error::from(Code::NoSuchUpload).with_detail("UploadId", id)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::error::{Code, S3Error};
 /// `BadRequest` if the `Host` header is repeated, missing in HTTP/1.1, malformed, or different from the authority of an
 /// absolute URI (RFC 9112, 3.2). In HTTP/2 the authority is `:authority`, and one of the two must be present (RFC 9113,
 /// 8.3.1).
-pub fn extract_host(head: &mut request::Parts) -> Result<String, S3Error> {
+pub fn resolve_and_set_host_header(head: &mut request::Parts) -> Result<String, S3Error> {
     let mut host_headers = head.headers.get_all(header::HOST).iter();
     let first = host_headers.next();
     let second = host_headers.next();
@@ -49,7 +49,7 @@ fn is_host_byte(byte: u8) -> bool {
 }
 
 fn bad_request(problem: &str) -> S3Error {
-    S3Error::with(Code::BadRequest, problem)
+    S3Error::with_message(Code::BadRequest, problem)
 }
 
 #[cfg(test)]
@@ -63,7 +63,7 @@ mod tests {
             request = request.header("host", *host);
         }
         let (mut head, ()) = request.body(()).unwrap().into_parts();
-        let host = extract_host(&mut head).map_err(|error| error.code)?;
+        let host = resolve_and_set_host_header(&mut head).map_err(|error| error.code)?;
         Ok((host, head.headers.get_all("host").iter().count()))
     }
 

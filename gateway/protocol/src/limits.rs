@@ -21,7 +21,8 @@ const MAX_VARIABLE_LABELS_LEN: usize = MAX_LABELS_LEN - 512;
 /// The error for a request body that is longer than `limit` bytes.
 pub fn body_too_large(limit: usize) -> S3Error {
     let problem = format!("Your request was too big. The body of this request is limited to {limit} bytes.");
-    S3Error::with(Code::MaxMessageLengthExceeded, problem).detail("MaxMessageLengthBytes", limit.to_string())
+    S3Error::with_message(Code::MaxMessageLengthExceeded, problem)
+        .with_detail("MaxMessageLengthBytes", limit.to_string())
 }
 
 /// Checks the size of a bucket setting's stored form, which can be larger than the document that it was parsed from.
@@ -33,7 +34,7 @@ pub fn check_setting_size(value: Option<&[u8]>) -> Result<(), S3Error> {
     let problem = format!(
         "The configuration takes {len} bytes when stored; the limit is {MAX_SETTING_LEN}. Use fewer or shorter rules."
     );
-    Err(S3Error::with(Code::InvalidRequest, problem).detail("MaxSizeAllowed", MAX_SETTING_LEN.to_string()))
+    Err(S3Error::with_message(Code::InvalidRequest, problem).with_detail("MaxSizeAllowed", MAX_SETTING_LEN.to_string()))
 }
 
 /// Checks the attributes of a new object or upload against [`MAX_STORED_HEADERS_LEN`].
@@ -61,8 +62,8 @@ pub fn check_stored_headers_size(attributes: &ObjectAttributes) -> Result<(), S3
         "The object's Content-Type, Content-Disposition, user metadata and other stored headers total {size} bytes; \
          the limit is {MAX_STORED_HEADERS_LEN}. Shorten them, or replace them if this is a copy."
     );
-    Err(S3Error::with(Code::RequestHeaderSectionTooLarge, problem)
-        .detail("MaxSizeAllowed", MAX_STORED_HEADERS_LEN.to_string()))
+    Err(S3Error::with_message(Code::RequestHeaderSectionTooLarge, problem)
+        .with_detail("MaxSizeAllowed", MAX_STORED_HEADERS_LEN.to_string()))
 }
 
 /// Checks the stored size of the tags, ACL and encrypted headers of the object or upload that `command` creates, if
@@ -110,7 +111,8 @@ fn check_labels_len(len: usize) -> Result<(), S3Error> {
         "The object's tags, ACL and encrypted headers take {len} bytes when stored; the limit is \
          {MAX_VARIABLE_LABELS_LEN}. Use fewer or shorter tags, grants or headers."
     );
-    Err(S3Error::with(Code::MetadataTooLarge, problem).detail("MaxSizeAllowed", MAX_VARIABLE_LABELS_LEN.to_string()))
+    Err(S3Error::with_message(Code::MetadataTooLarge, problem)
+        .with_detail("MaxSizeAllowed", MAX_VARIABLE_LABELS_LEN.to_string()))
 }
 
 /// The error for encrypted headers that take `len` bytes when stored, which is more than `limit`.
@@ -119,7 +121,7 @@ pub fn encrypted_headers_too_large(len: usize, limit: usize) -> S3Error {
         "The object's headers take {len} bytes when encrypted; the limit is {limit}. Shorten them: each non-ASCII byte \
          counts twice."
     );
-    S3Error::with(Code::MetadataTooLarge, problem).detail("MaxSizeAllowed", limit.to_string())
+    S3Error::with_message(Code::MetadataTooLarge, problem).with_detail("MaxSizeAllowed", limit.to_string())
 }
 
 /// Returns the error for an IAM change that the root Raft group rejects with `LimitExceeded`. The rejection does not
@@ -157,5 +159,8 @@ pub fn identity_limit_error(command: &RootCommand) -> S3Error {
     };
     let total = format!("{} MiB for all policies, groups, roles and keys of the cluster", MAX_IDENTITIES_LEN >> 20);
     let limits: Vec<String> = limits.into_iter().chain([total]).collect();
-    S3Error::with(Code::LimitExceeded, format!("The request exceeds one of these limits: {}.", limits.join("; ")))
+    S3Error::with_message(
+        Code::LimitExceeded,
+        format!("The request exceeds one of these limits: {}.", limits.join("; ")),
+    )
 }

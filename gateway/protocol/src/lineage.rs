@@ -91,8 +91,8 @@ fn parse_header<T>(
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Option<T>, S3Error> {
     let Some(value) = headers.get(name) else { return Ok(None) };
-    let invalid = || S3Error::with(Code::InvalidArgument, format!("{name} must be {expected}."));
-    value.to_str().ok().and_then(parse).map(Some).ok_or_else(|| invalid().detail("ArgumentName", name))
+    let invalid = || S3Error::with_message(Code::InvalidArgument, format!("{name} must be {expected}."));
+    value.to_str().ok().and_then(parse).map(Some).ok_or_else(|| invalid().with_detail("ArgumentName", name))
 }
 
 /// Sets one of this module's headers.

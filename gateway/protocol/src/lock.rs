@@ -42,9 +42,9 @@ pub fn read_lock_configuration(document: &[u8]) -> Result<BucketObjectLock, S3Er
     XmlReader::new(document, "ObjectLockConfiguration")?.parse_with(|reader| {
         let mut enabled = None;
         let mut rule = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "ObjectLockEnabled" => set_once(&mut enabled, reader.read_text()?)?,
+                "ObjectLockEnabled" => set_once(&mut enabled, reader.read_text_and_leave()?)?,
                 "Rule" => set_once(&mut rule, read_default_retention(reader)?)?,
                 _ => return Err(malformed_xml()),
             }
@@ -60,21 +60,25 @@ pub fn read_lock_configuration(document: &[u8]) -> Result<BucketObjectLock, S3Er
 
 /// Parses the content of a `Rule` element, including its end tag.
 fn read_default_retention(reader: &mut XmlReader<'_>) -> Result<DefaultRetention, S3Error> {
-    if reader.next_child()?.as_deref() != Some("DefaultRetention") {
+    if reader.enter_next_child()?.as_deref() != Some("DefaultRetention") {
         return Err(malformed_xml());
     }
     let mut mode = None;
     let mut period = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "Mode" => set_once(&mut mode, parse_lock_mode(&reader.read_text()?).ok_or_else(malformed_xml)?)?,
-            "Days" => set_once(&mut period, RetentionPeriod::Days(parse_period_count(&reader.read_text()?)?))?,
-            "Years" => set_once(&mut period, RetentionPeriod::Years(parse_period_count(&reader.read_text()?)?))?,
+            "Mode" => set_once(&mut mode, parse_lock_mode(&reader.read_text_and_leave()?).ok_or_else(malformed_xml)?)?,
+            "Days" => {
+                set_once(&mut period, RetentionPeriod::Days(parse_period_count(&reader.read_text_and_leave()?)?))?
+            }
+            "Years" => {
+                set_once(&mut period, RetentionPeriod::Years(parse_period_count(&reader.read_text_and_leave()?)?))?
+            }
             "DefaultEventHold" => return Err(not_implemented("Object Lock event holds")),
             _ => return Err(malformed_xml()),
         }
     }
-    if reader.next_child()?.is_some() {
+    if reader.enter_next_child()?.is_some() {
         return Err(malformed_xml());
     }
     let (mode, period) = mode.zip(period).ok_or_else(malformed_xml)?;
@@ -156,15 +160,17 @@ pub fn requests_governance_bypass(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `MalformedXML`, or `InvalidArgument` for a date in the past. `NotImplemented` for an event hold.
-pub fn read_retention(document: &[u8], now_ms: u64) -> Result<Option<Retention>, S3Error> {
+pub fn parse_retention_xml(document: &[u8], now_ms: u64) -> Result<Option<Retention>, S3Error> {
     XmlReader::new(document, "Retention")?.parse_with(|reader| {
         let mut mode = None;
         let mut until = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "Mode" => set_once(&mut mode, parse_lock_mode(&reader.read_text()?).ok_or_else(malformed_xml)?)?,
+                "Mode" => {
+                    set_once(&mut mode, parse_lock_mode(&reader.read_text_and_leave()?).ok_or_else(malformed_xml)?)?
+                }
                 "RetainUntilDate" => {
-                    set_once(&mut until, parse_rfc_3339_ms(&reader.read_text()?).ok_or_else(malformed_xml)?)?
+                    set_once(&mut until, parse_rfc_3339_ms(&reader.read_text_and_leave()?).ok_or_else(malformed_xml)?)?
                 }
                 "EventHold" | "EventHoldDuration" => return Err(not_implemented("Object Lock event holds")),
                 _ => return Err(malformed_xml()),
@@ -186,9 +192,9 @@ pub fn read_retention(document: &[u8], now_ms: u64) -> Result<Option<Retention>,
 pub fn read_legal_hold(document: &[u8]) -> Result<bool, S3Error> {
     XmlReader::new(document, "LegalHold")?.parse_with(|reader| {
         let mut status = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "Status" => set_once(&mut status, reader.read_text()?)?,
+                "Status" => set_once(&mut status, reader.read_text_and_leave()?)?,
                 _ => return Err(malformed_xml()),
             }
         }
@@ -332,10 +338,10 @@ mod tests {
     fn a_retention_is_read_and_an_empty_one_is_none() {
         let until =
             b"<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2030-01-01T00:00:00.5Z</RetainUntilDate></Retention>";
-        let retention = read_retention(until, 0).unwrap().unwrap();
+        let retention = parse_retention_xml(until, 0).unwrap().unwrap();
         assert_eq!((retention.mode, retention.until_ms), (LockMode::Governance, 1_893_456_000_500));
-        assert_eq!(read_retention(b"<Retention/>", 0).unwrap(), None);
-        assert!(read_retention(b"<Retention><Mode>GOVERNANCE</Mode></Retention>", 0).is_err());
+        assert_eq!(parse_retention_xml(b"<Retention/>", 0).unwrap(), None);
+        assert!(parse_retention_xml(b"<Retention><Mode>GOVERNANCE</Mode></Retention>", 0).is_err());
         assert!(read_legal_hold(b"<LegalHold><Status>ON</Status></LegalHold>").unwrap());
         assert!(read_legal_hold(b"<LegalHold><Status>abc</Status></LegalHold>").is_err());
     }

@@ -108,9 +108,9 @@ impl RequestedVersion {
             Some(id) if id.len() <= 128 && id.bytes().all(is_id_byte) => return Ok(Self::Id(id.to_owned())),
             Some(_) => "Invalid version id specified",
         };
-        Err(S3Error::with(Code::InvalidArgument, problem)
-            .detail("ArgumentName", "versionId")
-            .detail("ArgumentValue", text.unwrap_or_default()))
+        Err(S3Error::with_message(Code::InvalidArgument, problem)
+            .with_detail("ArgumentName", "versionId")
+            .with_detail("ArgumentValue", text.unwrap_or_default()))
     }
 
     /// Converts to the version selector that metadata queries use.
@@ -123,9 +123,9 @@ impl RequestedVersion {
             Self::Null => Ok(VersionSelector::Null),
             Self::Id(id) => match id.parse() {
                 Ok(version) => Ok(VersionSelector::Id(version)),
-                Err(_) => Err(S3Error::with(Code::InvalidArgument, "Invalid version id specified")
-                    .detail("ArgumentName", "versionId")
-                    .detail("ArgumentValue", id.as_str())),
+                Err(_) => Err(S3Error::with_message(Code::InvalidArgument, "Invalid version id specified")
+                    .with_detail("ArgumentName", "versionId")
+                    .with_detail("ArgumentValue", id.as_str())),
             },
         }
     }
@@ -172,8 +172,8 @@ impl RequestTarget {
         }
         if key.len() > MAX_KEY_LEN {
             return Err(S3Error::new(Code::KeyTooLongError)
-                .detail("Size", key.len().to_string())
-                .detail("MaxSizeAllowed", MAX_KEY_LEN.to_string()));
+                .with_detail("Size", key.len().to_string())
+                .with_detail("MaxSizeAllowed", MAX_KEY_LEN.to_string()));
         }
         Ok(Self { bucket, key, query: parse_query(raw_query.unwrap_or(""))?, virtual_host })
     }
@@ -231,7 +231,7 @@ pub fn parse_query(raw: &str) -> Result<RequestParams, S3Error> {
     for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
         if params.len() == MAX_PARAMS {
             let problem = format!("The request has too many query parameters: the limit is {MAX_PARAMS}.");
-            return Err(S3Error::with(Code::InvalidURI, problem));
+            return Err(S3Error::with_message(Code::InvalidURI, problem));
         }
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         params.push((percent_decode(&plus_to_space(name))?, percent_decode(&plus_to_space(value))?));

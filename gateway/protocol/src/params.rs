@@ -38,7 +38,9 @@ pub fn parse_page_limit(query: &RequestParams, name: &'static str) -> Result<u32
 }
 
 fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name).detail("ArgumentValue", value)
+    S3Error::with_message(Code::InvalidArgument, problem)
+        .with_detail("ArgumentName", name)
+        .with_detail("ArgumentValue", value)
 }
 
 /// Returns whether the header `name`, which directs what a copy does with `subject`, is `alternative` rather than
@@ -46,7 +48,12 @@ fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
 ///
 /// # Errors
 /// `InvalidArgument` for any other value.
-pub fn has_directive(headers: &http::HeaderMap, name: &str, subject: &str, alternative: &str) -> Result<bool, S3Error> {
+pub fn directive_equals(
+    headers: &http::HeaderMap,
+    name: &str,
+    subject: &str,
+    alternative: &str,
+) -> Result<bool, S3Error> {
     let value = headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
     match value.filter(|value| !value.is_empty() && value != "COPY") {
         Some(value) if value != alternative => {

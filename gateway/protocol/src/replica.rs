@@ -21,7 +21,8 @@ const REPLICATION_STATUS_HEADER: HeaderName = HeaderName::from_static("x-amz-rep
 /// `InvalidArgument`.
 pub fn parse_replica_headers(headers: &HeaderMap) -> Result<Option<ReplicaProvenance>, S3Error> {
     let invalid = |name: HeaderName, problem: &str| {
-        S3Error::with(Code::InvalidArgument, format!("{name} {problem}.")).detail("ArgumentName", name.as_str())
+        S3Error::with_message(Code::InvalidArgument, format!("{name} {problem}."))
+            .with_detail("ArgumentName", name.as_str())
     };
     let modified = headers.get(REPLICA_MODIFIED_HEADER);
     let Some(origin) = headers.get(REPLICA_OF_HEADER) else {

@@ -17,7 +17,11 @@ const MAY_BE_EMPTY: &[&str] = &["versionId", "partNumber", "x-id"];
 ///
 /// Reads ignore unknown parameters. Writes reject an unknown parameter without a value: it could be a future
 /// subresource, and running the plain operation instead would be wrong.
-pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
+pub fn find_operation(
+    method: &Method,
+    target: &RequestTarget,
+    headers: &HeaderMap,
+) -> Result<&'static OperationSpec, S3Error> {
     let query = &target.query;
     reject_conflicting_parameters(query)?;
     let level = target.resource_level();
@@ -80,7 +84,8 @@ fn find_subresource(query: &RequestParams, level: ResourceLevel) -> Result<&'sta
         [name] => Ok(name),
         _ => {
             let conflict = format!("Conflicting query string parameters: {}", subresources.join(", "));
-            Err(S3Error::with(Code::InvalidArgument, conflict).detail("ResourceType", subresources.join(", ")))
+            Err(S3Error::with_message(Code::InvalidArgument, conflict)
+                .with_detail("ResourceType", subresources.join(", ")))
         }
     }
 }
@@ -107,13 +112,14 @@ fn reject_conflicting_parameters(query: &RequestParams) -> Result<(), S3Error> {
         None => Ok(()),
         Some((name, _)) => {
             let problem = "A query parameter is specified more than once with different values.";
-            Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name))
+            Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name))
         }
     }
 }
 
 fn not_implemented_error(name: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")).detail("Header", name)
+    S3Error::with_message(Code::NotImplemented, format!("Cairn does not implement this yet: {name}"))
+        .with_detail("Header", name)
 }
 
 fn method_not_allowed_error(method: &Method, level: ResourceLevel) -> S3Error {
@@ -122,12 +128,12 @@ fn method_not_allowed_error(method: &Method, level: ResourceLevel) -> S3Error {
         ResourceLevel::Bucket => "BUCKET",
         ResourceLevel::Object => "OBJECT",
     };
-    S3Error::new(Code::MethodNotAllowed).detail("Method", method.as_str()).detail("ResourceType", kind)
+    S3Error::new(Code::MethodNotAllowed).with_detail("Method", method.as_str()).with_detail("ResourceType", kind)
 }
 
 fn missing_parameter_error(name: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, format!("The request needs the parameter {name}."))
-        .detail("ArgumentName", name)
+    S3Error::with_message(Code::InvalidArgument, format!("The request needs the parameter {name}."))
+        .with_detail("ArgumentName", name)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ fn route_to_spec(line: &str) -> Result<&'static OperationSpec, Code> {
         headers.insert("x-amz-copy-source", HeaderValue::from_static("/b/k"));
     }
     let target = RequestTarget::parse("127.0.0.1", path, query, &[]).unwrap();
-    route(&method, &target, &headers).map_err(|error| error.code)
+    find_operation(&method, &target, &headers).map_err(|error| error.code)
 }
 
 #[test]

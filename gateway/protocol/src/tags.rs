@@ -36,7 +36,7 @@ impl TagSet {
             TaggedResource::Bucket => (50, "Bucket tag count cannot be greater than 50"),
         };
         if pairs.len() > max {
-            return Err(S3Error::with(Code::BadRequest, too_many));
+            return Err(S3Error::with_message(Code::BadRequest, too_many));
         }
         for (key, value) in &pairs {
             let problem = if key.is_empty() || !is_valid_tag_text(key, MAX_TAG_KEY_LEN) {
@@ -48,13 +48,17 @@ impl TagSet {
             } else {
                 continue;
             };
-            return Err(S3Error::with(Code::InvalidTag, problem).detail("TagKey", key).detail("TagValue", value));
+            return Err(S3Error::with_message(Code::InvalidTag, problem)
+                .with_detail("TagKey", key)
+                .with_detail("TagValue", value));
         }
         pairs.sort_unstable();
         match pairs.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             None => Ok(Self(pairs)),
-            Some(pair) => Err(S3Error::with(Code::InvalidTag, "Cannot provide multiple Tags with the same key")
-                .detail("TagKey", &pair[0].0)),
+            Some(pair) => {
+                Err(S3Error::with_message(Code::InvalidTag, "Cannot provide multiple Tags with the same key")
+                    .with_detail("TagKey", &pair[0].0))
+            }
         }
     }
 
@@ -71,13 +75,13 @@ impl TagSet {
             return Ok(Self::default());
         }
         let malformed = || {
-            S3Error::with(
+            S3Error::with_message(
                 Code::InvalidArgument,
                 "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag \
                  name duplicates.",
             )
-            .detail("ArgumentName", TAGGING_HEADER)
-            .detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
+            .with_detail("ArgumentName", TAGGING_HEADER)
+            .with_detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
         };
         let pairs = parse_query(value.to_str().map_err(|_| malformed())?).map_err(|_| malformed())?;
         let is_repeated = |at: usize, key: &String| pairs.0[..at].iter().any(|(before, _)| before == key);
@@ -92,11 +96,11 @@ impl TagSet {
     /// # Errors
     /// `InvalidArgument`.
     pub fn has_replace_directive(headers: &HeaderMap) -> Result<bool, S3Error> {
-        crate::params::has_directive(headers, "x-amz-tagging-directive", "tagging", "REPLACE")
+        crate::params::directive_equals(headers, "x-amz-tagging-directive", "tagging", "REPLACE")
     }
 
     /// Encodes the tags as stored with a bucket or version: JSON, which lifecycle rules also read. `None` if empty.
-    pub fn encode(&self) -> Option<Bytes> {
+    pub fn encode_unless_empty(&self) -> Option<Bytes> {
         (!self.0.is_empty()).then(|| Bytes::from(serde_json::to_vec(&self.0).unwrap_or_default()))
     }
 
@@ -227,11 +231,11 @@ mod tests {
         let value = "𐐀".repeat(256);
         let pairs: Vec<(&str, &str)> = keys.iter().map(|key| (key.as_str(), value.as_str())).collect();
         let tags = tags(TaggedResource::Object, &pairs).unwrap();
-        let encoded = tags.encode().unwrap();
+        let encoded = tags.encode_unless_empty().unwrap();
         assert!(encoded.len() <= MAX_LABELS_LEN / 2, "{}", encoded.len());
         assert_eq!(TagSet::decode(Some(&encoded)).unwrap(), tags);
         assert!(cairn_storage_api::meta::lifecycle::has_all_tags(Some(&encoded), &tags.0));
-        assert_eq!(TagSet::default().encode(), None);
+        assert_eq!(TagSet::default().encode_unless_empty(), None);
         assert_eq!(TagSet::decode(Some(&Bytes::from_static(b"?"))).unwrap_err().code, Code::InternalError);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, S3Error};
-use crate::url_encoding::url_encode;
+use crate::url_encoding::push_url_encoded;
 
 /// Maximum number of routing rules per bucket.
 pub const MAX_ROUTING_RULES: usize = 50;
@@ -62,7 +62,7 @@ impl WebsiteRedirect {
     /// # Errors
     /// `InvalidRequest` for an invalid protocol, host or status, or for replacing both key and prefix.
     fn validate(&self) -> Result<(), S3Error> {
-        let invalid = |problem: String| Err(S3Error::with(Code::InvalidRequest, problem));
+        let invalid = |problem: String| Err(S3Error::with_message(Code::InvalidRequest, problem));
         if let Some(protocol) = self.protocol.as_deref().filter(|protocol| !matches!(*protocol, "http" | "https")) {
             return invalid(format!("The redirect protocol must be http or https, not {protocol}."));
         }
@@ -85,12 +85,12 @@ impl WebsiteRedirect {
         let protocol = self.protocol.as_deref().unwrap_or(if request.secure { "https" } else { "http" });
         let mut location = format!("{protocol}://{}/", self.host.as_deref().unwrap_or(request.host));
         match (&self.key, &self.key_start) {
-            (Some(key), _) => url_encode(&mut location, key),
+            (Some(key), _) => push_url_encoded(&mut location, key),
             (None, Some(new_prefix)) => {
-                url_encode(&mut location, new_prefix);
-                url_encode(&mut location, request.key.strip_prefix(matched_prefix).unwrap_or(request.key));
+                push_url_encoded(&mut location, new_prefix);
+                push_url_encoded(&mut location, request.key.strip_prefix(matched_prefix).unwrap_or(request.key));
             }
-            (None, None) => url_encode(&mut location, request.key),
+            (None, None) => push_url_encoded(&mut location, request.key),
         }
         if let Some(query) = request.query {
             location.push('?');
@@ -110,20 +110,20 @@ impl WebsiteConfiguration {
             let redirect_only = Self { redirect_all: self.redirect_all.clone(), ..Self::default() };
             if *self != redirect_only {
                 let problem = "RedirectAllRequestsTo cannot be provided in conjunction with anything else.";
-                return Err(S3Error::with(Code::InvalidRequest, problem));
+                return Err(S3Error::with_message(Code::InvalidRequest, problem));
             }
             return redirect.validate();
         }
         if self.index.is_empty() || self.index.contains('/') {
-            return Err(S3Error::with(Code::InvalidArgument, "The IndexDocument Suffix is not well formed")
-                .detail("ArgumentName", "IndexDocument")
-                .detail("ArgumentValue", self.index.as_str()));
+            return Err(S3Error::with_message(Code::InvalidArgument, "The IndexDocument Suffix is not well formed")
+                .with_detail("ArgumentName", "IndexDocument")
+                .with_detail("ArgumentValue", self.index.as_str()));
         }
         for rule in &self.rules {
             if let Some(error) = rule.error.filter(|error| !(400..600).contains(error)) {
                 let problem =
                     format!("The provided HTTP error code ({error}) is not valid. Valid codes are 4XX or 5XX.");
-                return Err(S3Error::with(Code::InvalidRequest, problem));
+                return Err(S3Error::with_message(Code::InvalidRequest, problem));
             }
             rule.redirect.validate()?;
         }

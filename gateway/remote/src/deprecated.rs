@@ -10,6 +10,11 @@ use reqwest::{Body, Response};
 use crate::{RemoteRequest, RemoteStore, StoreProduct};
 
 impl RemoteStore {
+    #[deprecated(note = "renamed to `send_with_retries`")]
+    pub async fn send(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
+        self.send_with_retries(request, body).await
+    }
+
     #[deprecated(note = "renamed to `get_with_len`")]
     pub async fn read(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
         self.get_with_len(request, len).await

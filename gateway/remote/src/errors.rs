@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn an_error_that_is_marked_as_the_destinations_is_not_permanent_whatever_its_text() {
-        let marked = S3Error::with(Code::InvalidRequest, "").mark_destination_error().headers.into_iter().collect();
+        let marked =
+            S3Error::with_message(Code::InvalidRequest, "").mark_destination_error().headers.into_iter().collect();
         let results = [marked, HeaderMap::new()].map(|headers| {
             let body = b"<Error><Code>InvalidRequest</Code></Error>";
             is_permanent(&ErrorResponse::parse(StatusCode::BAD_REQUEST, &headers, body).0.into())

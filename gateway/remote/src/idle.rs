@@ -33,7 +33,11 @@ pub(crate) struct TransferWatchdog(Arc<()>);
 
 impl TransferWatchdog {
     /// Sends `request`. Fails, as does reading the response's body, if the transfer stalls.
-    pub(crate) async fn send(&self, client: &Client, mut request: Request) -> anyhow::Result<Response> {
+    pub(crate) async fn send_with_stall_timeout(
+        &self,
+        client: &Client,
+        mut request: Request,
+    ) -> anyhow::Result<Response> {
         let body = request.body_mut().take();
         let send = |body| {
             *request.body_mut() = body;

@@ -137,7 +137,7 @@ impl<'a> BucketLister<'a> {
     ///
     /// # Errors
     /// A request fails, or the store does not list keys in byte order.
-    pub async fn next_key(&mut self) -> Result<Option<RemoteKeyVersions>> {
+    pub async fn next_key_with_versions(&mut self) -> Result<Option<RemoteKeyVersions>> {
         let Some((key, newest)) = self.next_version(None).await? else { return Ok(None) };
         let mut versions = vec![newest];
         while let Some((_, older)) = self.next_version(Some(&key)).await? {
@@ -211,13 +211,13 @@ impl<'a> BucketLister<'a> {
         let folders = &mut self.folders;
         for_each_xml_child(&text, root, |name, reader| {
             match name {
-                "IsTruncated" => is_truncated = reader.read_text()? == "true",
-                "NextKeyMarker" => next_query.push(("key-marker", reader.read_text()?)),
-                "NextVersionIdMarker" => next_query.push(("version-id-marker", reader.read_text()?)),
-                "NextContinuationToken" => next_query.push(("continuation-token", reader.read_text()?)),
+                "IsTruncated" => is_truncated = reader.read_text_and_leave()? == "true",
+                "NextKeyMarker" => next_query.push(("key-marker", reader.read_text_and_leave()?)),
+                "NextVersionIdMarker" => next_query.push(("version-id-marker", reader.read_text_and_leave()?)),
+                "NextContinuationToken" => next_query.push(("continuation-token", reader.read_text_and_leave()?)),
                 "CommonPrefixes" => {
-                    while reader.next_child()?.is_some() {
-                        folders.push(decode(reader.read_text()?));
+                    while reader.enter_next_child()?.is_some() {
+                        folders.push(decode(reader.read_text_and_leave()?));
                     }
                 }
                 "Version" | "DeleteMarker" | "Contents" => {
@@ -250,22 +250,22 @@ fn read_entry(
     let mut headers = None;
     let mut tags = String::new();
     let mut lists_tags = is_cairn;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "Key" => key = reader.read_text()?,
-            "VersionId" => version.id = reader.read_text()?,
-            "ETag" => version.etag = reader.read_text()?.trim_matches('"').to_owned(),
-            "Size" => version.size = reader.read_text()?.parse().unwrap_or(u64::MAX),
-            "LastModified" => (version.modified, version.modified_ms) = parse_unix_time(&reader.read_text()?),
-            "CairnLineage" => version.lineage = Some(reader.read_text()?),
-            "CairnRetention" => version.retention = Some(reader.read_text()?),
+            "Key" => key = reader.read_text_and_leave()?,
+            "VersionId" => version.id = reader.read_text_and_leave()?,
+            "ETag" => version.etag = reader.read_text_and_leave()?.trim_matches('"').to_owned(),
+            "Size" => version.size = reader.read_text_and_leave()?.parse().unwrap_or(u64::MAX),
+            "LastModified" => (version.modified, version.modified_ms) = parse_unix_time(&reader.read_text_and_leave()?),
+            "CairnLineage" => version.lineage = Some(reader.read_text_and_leave()?),
+            "CairnRetention" => version.retention = Some(reader.read_text_and_leave()?),
             "UserMetadata" if with_metadata => {
                 let headers = headers.insert(Vec::new());
-                while let Some(name) = reader.next_child()? {
-                    headers.push((name, reader.read_text()?));
+                while let Some(name) = reader.enter_next_child()? {
+                    headers.push((name, reader.read_text_and_leave()?));
                 }
             }
-            "UserTags" if with_metadata => tags = reader.read_text()?,
+            "UserTags" if with_metadata => tags = reader.read_text_and_leave()?,
             // A missing `UserTags` proves nothing in a MinIO release that predates it. `Internal` was added later.
             "Internal" => {
                 lists_tags = true;

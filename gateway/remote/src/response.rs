@@ -35,7 +35,7 @@ impl ErrorResponse {
         let retry_after = cairn_gateway_outbound::parse_retry_after(headers);
         let location = headers.get(header::LOCATION).filter(|_| status.is_redirection());
         let location = location.and_then(|to| to.to_str().ok()).map(str::to_owned);
-        if let Ok(call::AdminErrorBody { code, message, mut details, .. }) = call::decode_body(body) {
+        if let Ok(call::AdminErrorBody { code, message, mut details, .. }) = call::parse_json_body(body) {
             return (
                 Self {
                     status,
@@ -56,9 +56,9 @@ impl ErrorResponse {
         let mut region = None;
         let _ = for_each_xml_child(body, "Error", |name, reader| {
             match name {
-                "Code" => code = reader.read_text()?,
-                "Message" => message = reader.read_text()?,
-                "Region" => region = Some(reader.read_text()?),
+                "Code" => code = reader.read_text_and_leave()?,
+                "Message" => message = reader.read_text_and_leave()?,
+                "Region" => region = Some(reader.read_text_and_leave()?),
                 _ => reader.skip_element()?,
             }
             Ok(())
@@ -120,11 +120,15 @@ pub fn read_bucket_names(page: &[u8], buckets: &mut Vec<String>) -> Result<Strin
     let mut token = String::new();
     for_each_xml_child(page, "ListAllMyBucketsResult", |name, reader| {
         match name {
-            "ContinuationToken" => token = reader.read_text()?,
+            "ContinuationToken" => token = reader.read_text_and_leave()?,
             "Buckets" => {
-                while reader.next_child()?.is_some() {
-                    while let Some(name) = reader.next_child()? {
-                        if name == "Name" { buckets.push(reader.read_text()?) } else { reader.skip_element()? }
+                while reader.enter_next_child()?.is_some() {
+                    while let Some(name) = reader.enter_next_child()? {
+                        if name == "Name" {
+                            buckets.push(reader.read_text_and_leave()?)
+                        } else {
+                            reader.skip_element()?
+                        }
                     }
                 }
             }
@@ -153,7 +157,7 @@ pub fn for_each_xml_child(
 ) -> Result<()> {
     let mut read = || {
         let mut reader = XmlReader::new(document, root)?;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             visit(&name, &mut reader)?;
         }
         Ok::<_, cairn_gateway_protocol::error::S3Error>(())

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use cairn_gateway_admin_types::call;
 use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::auth::sign::{
-    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, payload_hash, presign, sign_headers, uri_encode,
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers, payload_hash, presigned_query,
+    uri_encode,
 };
 use cairn_gateway_protocol::lineage;
 use cairn_storage_base::backoff;
@@ -138,7 +139,7 @@ impl RemoteStore {
     /// if `may_learn_region`, for the region that the store names.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     #[inline(never)]
     pub fn send_raw<'a>(
         &'a self,
@@ -185,7 +186,7 @@ impl RemoteStore {
     ///
     /// # Errors
     /// An [`ErrorResponse`], or a transport error.
-    pub async fn send(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
+    pub async fn send_with_retries(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
         let mut failures = 0;
         let mut backoff = ThrottleBackoff::default();
         let mut may_learn_region = true;
@@ -210,9 +211,9 @@ impl RemoteStore {
     /// Requests `len` bytes of an object.
     ///
     /// # Errors
-    /// As [`Self::send`], or the response has a different length.
+    /// As [`Self::send_with_retries`], or the response has a different length.
     pub async fn get_with_len(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
-        let response = self.send(request, b"").await?;
+        let response = self.send_with_retries(request, b"").await?;
         ensure!(
             response.content_length().is_none_or(|reported| reported == len),
             "the object was replaced while it was being read"
@@ -223,7 +224,7 @@ impl RemoteStore {
     /// Like [`Self::get_with_len`], without retries and without checking the length.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn get_once(&self, request: &RemoteRequest<'_>, _len: u64) -> Result<Response> {
         self.send_signed(request, None, payload_hash(b""), Body::default()).await
     }
@@ -231,21 +232,21 @@ impl RemoteStore {
     /// Fetches a document of up to 256 MiB, and retries if the response is truncated.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn fetch_document(&self, request: &RemoteRequest<'_>) -> Result<Bytes> {
         for _ in 1..MAX_ATTEMPTS {
-            match read_body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await {
+            match read_body_up_to(self.send_with_retries(request, b"").await?, MAX_DOCUMENT_LEN).await {
                 Err(error) if is_transient(&error) => {}
                 result => return Ok(result?.into()),
             }
         }
-        Ok(read_body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await?.into())
+        Ok(read_body_up_to(self.send_with_retries(request, b"").await?, MAX_DOCUMENT_LEN).await?.into())
     }
 
     /// Sends a request with a streaming body, which cannot be retried.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn send_streaming(&self, mut request: RemoteRequest<'_>, len: u64, body: Body) -> Result<Response> {
         request.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
         if request.headers.contains_key(lineage::SNOWBALL_HEADER) {
@@ -257,7 +258,7 @@ impl RemoteStore {
     /// Sends a request with an in-memory body, without retries. The store has `timeout` to respond in full.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn send_once(&self, request: &RemoteRequest<'_>, body: Vec<u8>, timeout: Duration) -> Result<Response> {
         self.send_signed(request, Some(timeout), payload_hash(&body), body.into()).await
     }
@@ -265,7 +266,7 @@ impl RemoteStore {
     /// Sends a request without a body and without retries.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn send_bodiless_once(&self, request: &RemoteRequest<'_>) -> Result<Response> {
         self.send_signed(request, Some(NO_RETRY_TIMEOUT), UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
     }
@@ -281,7 +282,8 @@ impl RemoteStore {
             raw_query: url.query().unwrap_or_default(),
             headers: &headers,
         };
-        let query = presign(&unsigned, self.credentials(), &self.signing_rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
+        let query =
+            presigned_query(&unsigned, self.credentials(), &self.signing_rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
         url.set_query(Some(&query));
         self.execute(self.client.request(request.method.clone(), url).headers(headers), Some(NO_RETRY_TIMEOUT)).await
     }
@@ -366,7 +368,7 @@ impl RemoteStore {
         let raw_path = url.path().strip_prefix(stripped_prefix).unwrap_or_default();
         let unsigned =
             RequestToSign { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
-        let signed = sign_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
+        let signed = build_signature_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
         headers.extend(signed);
         headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
         self.execute(self.client.request(method.clone(), url).headers(headers).body(body), timeout).await
@@ -381,9 +383,9 @@ impl RemoteStore {
             (None, Some(timeout)) => {
                 request.timeout(timeout).send().await.map_err(reqwest::Error::without_url).with_context(no_response)?
             }
-            (None, None) => {
-                Box::pin(self.watchdog.send(&self.client, request.build()?)).await.with_context(no_response)?
-            }
+            (None, None) => Box::pin(self.watchdog.send_with_stall_timeout(&self.client, request.build()?))
+                .await
+                .with_context(no_response)?,
         };
         // Cairn accepts a ListBuckets for us-east-1 in any region, and names the right one here.
         if let Some(region) = response.headers().get("x-cairn-region").and_then(|value| value.to_str().ok()) {
@@ -414,7 +416,7 @@ impl RemoteStore {
     /// Finds the region that the store requires in signatures.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn discover_region(&self, timeout: Duration) -> Result<String> {
         let path = "/".to_owned();
         let query = "max-buckets=1".to_owned();
@@ -426,7 +428,7 @@ impl RemoteStore {
     /// Lists the buckets, and thereby learns the region that the store requires in signatures.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn list_bucket_names(&self) -> Result<Vec<String>> {
         let mut buckets = Vec::new();
         let mut list = RemoteRequest { method: Method::GET, ..RemoteRequest::default() };
@@ -445,11 +447,12 @@ impl RemoteStore {
     /// software.
     ///
     /// # Errors
-    /// As [`Self::send`].
+    /// As [`Self::send_with_retries`].
     pub async fn probe_bucket(&self, bucket: &str) -> Result<StoreProduct> {
         let query = vec![("list-type", "2".to_owned()), ("max-keys", "1".to_owned())];
-        let response =
-            self.send(&RemoteRequest { method: Method::GET, bucket, query, ..RemoteRequest::default() }, b"").await?;
+        let response = self
+            .send_with_retries(&RemoteRequest { method: Method::GET, bucket, query, ..RemoteRequest::default() }, b"")
+            .await?;
         Ok(StoreProduct::from_headers(response.headers()))
     }
 }

@@ -7,7 +7,7 @@
 use cairn_gateway_core::encryption::SSE_HEADER;
 use cairn_gateway_protocol::lock;
 use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
-use cairn_gateway_protocol::xml::read_tagging;
+use cairn_gateway_protocol::xml::parse_tagging_xml;
 use cairn_gateway_remote::{RemoteRequest, read_short_body};
 use cairn_storage_api::meta::record::{LockMode, Retention, VersionLock};
 use cairn_storage_base::types::VersionId;
@@ -49,7 +49,7 @@ pub(crate) async fn verify_uploaded_copy(
     }
     let copy_id = (key, written.version.as_deref());
     if needs_encryption && !written.is_encrypted {
-        match retry_transient(|| route.head_object(key, written.version.as_deref())).await {
+        match retry_transient(|| route.head_at_destination(key, written.version.as_deref())).await {
             Ok(copy) if copy.as_ref().is_none_or(|copy| copy.contains_key(SSE_HEADER)) => {}
             Err(failure) if !failure.has_status(StatusCode::FORBIDDEN) => return Err(failure),
             Err(_) => return Ok(Some("cannot confirm the copy's encryption: allow s3:GetObjectVersion at the target")),
@@ -59,7 +59,9 @@ pub(crate) async fn verify_uploaded_copy(
     match read_back_lock(route, copy_id, &object.lock).await? {
         AttributeStatus::Ignored => Err(delete_unprotected_copy(route, key, written, "Object Lock").await),
         AttributeStatus::Denied => Ok(Some(UNREADABLE_LOCK_MESSAGE)),
-        AttributeStatus::Applied => Ok(lacks_tags(route, copy_id, &object.tags).await?.then_some(MISSING_TAGS_MESSAGE)),
+        AttributeStatus::Applied => {
+            Ok(read_back_lacks_tags(route, copy_id, &object.tags).await?.then_some(MISSING_TAGS_MESSAGE))
+        }
     }
 }
 
@@ -75,7 +77,7 @@ pub(crate) async fn verify_updated_copy(
     Err(ReplicationFailure::unsupported(match read_back_lock(route, copy_id, &object.lock).await? {
         AttributeStatus::Ignored => "the target ignored a change of the version's Object Lock",
         AttributeStatus::Denied => UNREADABLE_LOCK_MESSAGE,
-        AttributeStatus::Applied if lacks_tags(route, copy_id, &object.tags).await? => MISSING_TAGS_MESSAGE,
+        AttributeStatus::Applied if read_back_lacks_tags(route, copy_id, &object.tags).await? => MISSING_TAGS_MESSAGE,
         AttributeStatus::Applied => return Ok(()),
     }))
 }
@@ -95,13 +97,13 @@ async fn delete_unprotected_copy(
         // Without a version id, the request would also delete an object that has replaced the copy.
         if version.is_none()
             && route
-                .head_object(key, None)
+                .head_at_destination(key, None)
                 .await?
                 .is_none_or(|headers| WrittenCopy::from_headers(&headers).etag != written.etag)
         {
             return Ok(());
         }
-        route.send(&request, Vec::new()).await.map(drop)
+        route.send_once(&request, Vec::new()).await.map(drop)
     };
     match retry_transient(delete).await {
         Ok(()) => ReplicationFailure::Unsupported(format!("the target ignored {protection}, so the copy was deleted")),
@@ -123,7 +125,7 @@ async fn read_back_lock(
 ) -> Result<AttributeStatus, ReplicationFailure> {
     let mut status = AttributeStatus::Applied;
     if let Some(expected) = expected.retention {
-        let is_applied = |body: &[u8]| matches!(lock::read_retention(body, 0), Ok(Some(actual)) if retention_covers(actual, expected));
+        let is_applied = |body: &[u8]| matches!(lock::parse_retention_xml(body, 0), Ok(Some(actual)) if retention_covers(actual, expected));
         status = read_back_subresource(route, copy_id, "retention", is_applied).await?;
     }
     if expected.legal_hold == Some(true) {
@@ -140,13 +142,13 @@ fn retention_covers(actual: Retention, expected: Retention) -> bool {
 }
 
 /// A store that has a permission for reading tags also stores them, so a denial counts as success.
-async fn lacks_tags(
+async fn read_back_lacks_tags(
     route: &ReplicationRoute,
     copy_id: CopyId<'_>,
     expected: &TagSet,
 ) -> Result<bool, ReplicationFailure> {
     let contains_expected = |actual: TagSet| expected.iter().all(|tag| actual.iter().any(|actual| actual == tag));
-    let is_applied = |body: &[u8]| read_tagging(body, TaggedResource::Object).is_ok_and(contains_expected);
+    let is_applied = |body: &[u8]| parse_tagging_xml(body, TaggedResource::Object).is_ok_and(contains_expected);
     Ok(!expected.is_empty()
         && read_back_subresource(route, copy_id, "tagging", is_applied).await? == AttributeStatus::Ignored)
 }
@@ -158,7 +160,7 @@ async fn read_back_subresource(
     is_applied: impl Fn(&[u8]) -> bool,
 ) -> Result<AttributeStatus, ReplicationFailure> {
     let request = route.subresource_request(Method::GET, copy_id, subresource);
-    match retry_transient(|| async { Ok(read_short_body(route.send(&request, Vec::new()).await?).await?) }).await {
+    match retry_transient(|| async { Ok(read_short_body(route.send_once(&request, Vec::new()).await?).await?) }).await {
         Ok(body) if is_applied(&body) => Ok(AttributeStatus::Applied),
         Ok(_) => Ok(AttributeStatus::Ignored),
         Err(failure) if failure.has_code("AccessDenied") => Ok(AttributeStatus::Denied),

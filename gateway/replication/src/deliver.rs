@@ -60,7 +60,7 @@ impl OptionalProperty {
 }
 
 /// Uploads `object` with `headers`. Unless `entry` names a storage class, the version keeps its own if the target has it.
-pub(crate) async fn create_copy(
+pub(crate) async fn upload_and_verify_copy(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     object: &SourceObject,
@@ -114,7 +114,7 @@ async fn upload_with_fallbacks(
         let failure = match Box::pin(preflight_and_upload(route, source, object, entry, plan)).await {
             Ok(written) => {
                 for property in rejected {
-                    route.link.known_quirks.insert((bucket, property));
+                    route.link.known_quirks.insert_unless_full((bucket, property));
                 }
                 return Ok(written);
             }

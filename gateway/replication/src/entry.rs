@@ -6,7 +6,7 @@ use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationEntry, 
 use cairn_storage_base::types::VersionId;
 use http::Method;
 
-use crate::deliver::create_copy;
+use crate::deliver::upload_and_verify_copy;
 use crate::failure::ReplicationFailure;
 use crate::lookup::{self, CopyLookup};
 use crate::route::ReplicationRoute;
@@ -30,18 +30,18 @@ async fn read_and_send(
     route: &ReplicationRoute,
     entry: &ReplicationEntry,
 ) -> Result<(SendOutcome, Option<WrittenCopy>), ReplicationFailure> {
-    let source = SourceVersion::open(route, &entry.id).await?;
+    let source = SourceVersion::authorize_and_open(route, &entry.id).await?;
     let Some(summary) = source.load_summary().await? else { return Ok((SendOutcome::Gone, None)) };
     preflight::check_key_preserved(route, source.key()).await?;
     match lookup::find_remote_copy(route, entry, summary.lineage.as_ref()).await? {
         CopyLookup::Present(copy) => {
             if !summary.is_marker {
-                metadata::merge_copy_metadata(route, &source, &source.load_object().await?, &copy).await?;
+                metadata::merge_copy_metadata(route, &source, &source.load_object_metadata().await?, &copy).await?;
             }
             return Ok((SendOutcome::Done { remote_version: copy.version }, None));
         }
         CopyLookup::Absent(site) if is_deleted_at_destination(route, &source, entry, &summary, site).await? => {
-            if source.is_current().await? {
+            if source.fetch_is_current().await? {
                 return Err(ReplicationFailure::unsupported(
                     "the version was written at the target, and permanently deleted there",
                 ));
@@ -55,7 +55,7 @@ async fn read_and_send(
                 metadata::overwrite_copy_metadata(
                     route,
                     &source,
-                    &source.load_object().await?,
+                    &source.load_object_metadata().await?,
                     remote_version.as_deref(),
                 )
                 .await?;
@@ -65,7 +65,7 @@ async fn read_and_send(
         CopyLookup::Absent(_) | CopyLookup::Unknown => {}
     }
     let written = match summary.is_marker {
-        true => send_marker(route, &source, entry, &summary).await?,
+        true => send_delete_marker(route, &source, entry, &summary).await?,
         false => send_object(route, &source, entry, &summary).await?,
     };
     Ok((SendOutcome::Done { remote_version: written.version.clone() }, Some(written)))
@@ -94,17 +94,20 @@ async fn send_object(
     entry: &ReplicationEntry,
     summary: &QueuedVersionSummary,
 ) -> Result<WrittenCopy, ReplicationFailure> {
-    let object = source.load_object().await?;
+    let object = source.load_object_metadata().await?;
     // The revisions must be those of the tags and lock that are sent.
     let lineage = summary.lineage.map(|_| Lineage::from_record(&object.record));
     let mut headers = object.upload_headers(entry.storage_class.as_deref())?;
     headers.extend(source.origin_headers(entry, object.record.modified_ms, lineage).await?);
-    let written = Box::pin(create_copy(route, source, &object, entry, headers)).await?;
+    let written = Box::pin(upload_and_verify_copy(route, source, &object, entry, headers)).await?;
     // Cairn ignores a repeat, along with any tags or lock that have changed since the version first arrived. It is
     // recognized here by its version ids, because a proxy may replace the `Server` header.
     let ignores_repeats = written.version.as_ref().is_some_and(|id| id.parse::<VersionId>().is_ok());
-    let has_changed = lineage
-        .is_none_or(|current| current.tags.is_change() || current.legal_hold.is_change() || current.retention_changed);
+    let has_changed = lineage.is_none_or(|current| {
+        current.tags.is_changed_since_write()
+            || current.legal_hold.is_changed_since_write()
+            || current.retention_changed
+    });
     if ignores_repeats && has_changed && lookup::may_exist_at_destination(entry) {
         match lookup::find_remote_copy(route, entry, lineage.as_ref()).await? {
             CopyLookup::Present(copy) => metadata::merge_copy_metadata(route, source, &object, &copy).await?,
@@ -117,7 +120,7 @@ async fn send_object(
     Ok(written)
 }
 
-async fn send_marker(
+async fn send_delete_marker(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     entry: &ReplicationEntry,
@@ -125,7 +128,7 @@ async fn send_marker(
 ) -> Result<WrittenCopy, ReplicationFailure> {
     let headers = source.origin_headers(entry, summary.modified_ms, summary.lineage).await?;
     let request = RemoteRequest { headers, ..route.build_request(Method::DELETE, source.key()) };
-    match route.send(&request, Vec::new()).await {
+    match route.send_once(&request, Vec::new()).await {
         Ok(response) => Ok(WrittenCopy { etag: None, ..WrittenCopy::from_headers(response.headers()) }),
         // Unlike S3, some stores refuse to delete a key that they do not have.
         Err(failure) if failure.has_code("NoSuchKey") => Ok(WrittenCopy::default()),

@@ -81,11 +81,11 @@ impl ReplicationFailure {
         let Self::Target(error) = self else { return false };
         let has_outage_code = s3_error_code(error).is_some_and(|code| OUTAGE_CODES.contains(&code));
         let is_redirect = error_status(error).is_some_and(|status| status.is_redirection());
-        has_outage_code || is_redirect || is_throttled(error) || self.is_ambiguous()
+        has_outage_code || is_redirect || is_throttled(error) || self.may_still_take_effect()
     }
 
     /// Whether the target may yet carry out the request.
-    fn is_ambiguous(&self) -> bool {
+    fn may_still_take_effect(&self) -> bool {
         let Self::Target(error) = self else { return false };
         match error_status(error) {
             Some(status) => status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED,
@@ -166,7 +166,11 @@ mod tests {
             (403, "AccessDenied", false, false),
         ] {
             let failure = target_error(status, code, "");
-            assert_eq!((failure.suggests_outage(), failure.is_ambiguous()), (is_outage, is_ambiguous), "{code}");
+            assert_eq!(
+                (failure.suggests_outage(), failure.may_still_take_effect()),
+                (is_outage, is_ambiguous),
+                "{code}"
+            );
         }
         assert!(!ReplicationFailure::Source(Code::ServiceUnavailable.into()).suggests_outage());
     }

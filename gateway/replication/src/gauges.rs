@@ -27,7 +27,7 @@ impl BacklogGauges {
         Self { group, targets: targets.all().iter().map(|target| target.name.clone()).collect() }
     }
 
-    pub(crate) fn export(&mut self, backlogs: &[ReplicationBacklog]) {
+    pub(crate) fn export_backlogs(&mut self, backlogs: &[ReplicationBacklog]) {
         let mut sums: BTreeMap<String, BacklogTotals> =
             self.targets.drain(..).map(|target| (target, BacklogTotals::default())).collect();
         for backlog in backlogs {

@@ -86,7 +86,9 @@ impl GroupWatcher {
         let idle_interval = if self.context.links.is_empty() { NO_TARGETS_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
         let backoff = Backoff::new(HOLDER_POLL_INTERVAL, idle_interval);
         let mut retry_delay = backoff.first;
-        while let Some(next_interval) = shutdown.run_until_cancelled(self.poll_backlogs(idle_interval)).await {
+        while let Some(next_interval) =
+            shutdown.run_until_cancelled(self.poll_and_dispatch_backlogs(idle_interval)).await
+        {
             retry_delay = if next_interval.is_some() { backoff.first } else { backoff.next_delay(retry_delay) };
             let interval = next_interval.unwrap_or(retry_delay);
             sleep(MIN_POLL_INTERVAL).await;
@@ -105,12 +107,12 @@ impl GroupWatcher {
 
     /// Reads the backlogs and acts on them. Returns the time until the next poll, or `None` if the group is unavailable
     /// or the cluster's level is too low.
-    async fn poll_backlogs(&mut self, idle_interval: Duration) -> Option<Duration> {
+    async fn poll_and_dispatch_backlogs(&mut self, idle_interval: Duration) -> Option<Duration> {
         if self.context.client.level() < ClusterLevel::V4 {
             return None;
         }
         let backlogs = self.context.client.read(self.group, queries::Backlogs {}).await.ok()?;
-        self.gauges.export(&backlogs);
+        self.gauges.export_backlogs(&backlogs);
         let scanning_buckets: HashSet<_> =
             backlogs.iter().filter(|backlog| backlog.scanning).map(|backlog| backlog.bucket).collect();
         let has_work = self.update_sessions(backlogs);

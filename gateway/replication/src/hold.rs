@@ -52,7 +52,7 @@ pub(crate) async fn send_when_approved(
 async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Receiver<Vec<ReplicationBacklog>>) -> bool {
     let mut interval = MIN_CHECK_INTERVAL;
     while backlogs.borrow().iter().any(|backlog| backlog.destination == route.destination && backlog.entries > 0) {
-        let cause = match check_approval(route).await {
+        let cause = match check_approval_and_set_owner(route).await {
             Ok(true) => return true,
             Ok(false) => "the destination is not approved",
             Err(_) => "the destination could not be checked",
@@ -70,7 +70,7 @@ async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Recei
 }
 
 /// Returns whether the queue may be sent, and sets [`ReplicationRoute::expected_owner`] accordingly.
-async fn check_approval(route: &mut ReplicationRoute) -> Result<bool> {
+async fn check_approval_and_set_owner(route: &mut ReplicationRoute) -> Result<bool> {
     if is_destination_approved(&route.context, route.group, &route.bucket, &route.destination).await? {
         route.expected_owner = None;
         return Ok(true);

@@ -79,7 +79,7 @@ async fn send_and_report(
             result.refused = Some(failure);
             return report(SendOutcome::Refused { remote_version, has_content }).await;
         }
-        route.link.postponed.insert(attempt);
+        route.link.postponed.insert_unless_full(attempt);
     }
     if !entry.failed {
         report(SendOutcome::Failed).await?;

@@ -49,7 +49,7 @@ pub(crate) async fn find_remote_copy(
         FIND_COPY_HEADER,
         source_lineage.with_default_site(route.source_site()),
     );
-    let headers = match route.send(&request, Vec::new()).await {
+    let headers = match route.send_once(&request, Vec::new()).await {
         Ok(response) => response.headers().clone(),
         Err(failure) if failure.is_transient() || matches!(failure, ReplicationFailure::LeaseLost) => {
             return Err(failure);
@@ -62,13 +62,13 @@ pub(crate) async fn find_remote_copy(
             return if is_expected { Ok(CopyLookup::Unknown) } else { Err(failure) };
         }
     };
-    recent.insert(queue_id);
+    recent.insert_unless_full(queue_id);
     let Some(site) = lineage::parse_site_id(&headers) else { return Ok(CopyLookup::Unknown) };
     if !recent.contains((queue_id, site)) {
         let observe =
             ReplicationCommand::Observe { bucket: route.bucket.id, destination: route.destination.clone(), site };
         if route.context.client.submit(route.group, Command::Replication(Box::new(observe))).await.is_ok() {
-            recent.insert((queue_id, site));
+            recent.insert_unless_full((queue_id, site));
         }
     }
     let Some(lineage) = lineage::parse_lineage_header(&headers, LINEAGE_HEADER)? else {

@@ -3,7 +3,7 @@
 use cairn_gateway_protocol::lineage;
 use cairn_gateway_protocol::lock::{self, RequestedLock};
 use cairn_gateway_protocol::tags::TagSet;
-use cairn_gateway_protocol::xml::{XmlDocument, write_tagging};
+use cairn_gateway_protocol::xml::{XmlDocument, tagging_to_xml};
 use cairn_gateway_remote::{RemoteRequest, content_md5_headers};
 use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::record::Retention;
@@ -25,18 +25,18 @@ pub(crate) async fn overwrite_copy_metadata(
     version: Option<&str>,
 ) -> Result<(), ReplicationFailure> {
     // Without an id, only the destination's current version can be addressed.
-    if version.is_none() && !source.is_current().await? {
+    if version.is_none() && !source.fetch_is_current().await? {
         return Ok(());
     }
     let key = source.key();
-    let Some(copy) = route.head_object(key, version).await? else { return Ok(()) };
+    let Some(copy) = route.head_at_destination(key, version).await? else { return Ok(()) };
     if version.is_none() && header_text(&copy, "content-length") != Some(object.record.size.to_string()) {
         return Ok(());
     }
     let copy_lock = RequestedLock::from_headers(&copy, 0).unwrap_or_default();
     let updater = CopyUpdater { route, copy_id: (key, version), lineage: None };
     // The lock is sent even if the tags fail: some stores have Object Lock and no tags.
-    let tags_result = updater.put_tags(&object.tags).await;
+    let tags_result = updater.put_or_delete_tags(&object.tags).await;
     if let Some(hold) = object.lock.legal_hold.filter(|hold| Some(*hold) != copy_lock.legal_hold) {
         updater.put_legal_hold(hold).await?;
     }
@@ -59,7 +59,7 @@ pub(crate) async fn merge_copy_metadata(
         lineage: Some(source_lineage.with_default_site(route.source_site())),
     };
     if source_lineage.tags.supersedes(copy.lineage.tags) {
-        updater.put_tags(&object.tags).await?;
+        updater.put_or_delete_tags(&object.tags).await?;
     }
     if source_lineage.legal_hold.supersedes(copy.lineage.legal_hold) {
         updater.put_legal_hold(object.lock.legal_hold == Some(true)).await?;
@@ -75,17 +75,17 @@ struct CopyUpdater<'a> {
 }
 
 impl<'a> CopyUpdater<'a> {
-    async fn put_tags(&self, tags: &TagSet) -> Result<(), ReplicationFailure> {
+    async fn put_or_delete_tags(&self, tags: &TagSet) -> Result<(), ReplicationFailure> {
         if !tags.is_empty() {
-            return self.put_document(self.build_request(Method::PUT, "tagging"), write_tagging(tags)).await;
+            return self.put_document(self.build_request(Method::PUT, "tagging"), tagging_to_xml(tags)).await;
         }
-        let deleted = self.route.send(&self.build_request(Method::DELETE, "tagging"), Vec::new()).await.map(drop);
+        let deleted = self.route.send_once(&self.build_request(Method::DELETE, "tagging"), Vec::new()).await.map(drop);
         deleted.or_else(|failure| if failure.has_status(StatusCode::NOT_IMPLEMENTED) { Ok(()) } else { Err(failure) })
     }
 
     async fn put_legal_hold(&self, is_on: bool) -> Result<(), ReplicationFailure> {
         let mut document = XmlDocument::new("LegalHold");
-        document.static_text("Status", lock::legal_hold_name(is_on));
+        document.unescaped_element("Status", lock::legal_hold_name(is_on));
         self.put_document(self.build_request(Method::PUT, "legal-hold"), document).await
     }
 
@@ -95,12 +95,12 @@ impl<'a> CopyUpdater<'a> {
         copy_retention: Option<Retention>,
     ) -> Result<(), ReplicationFailure> {
         let in_force = copy_retention.filter(|current| current.until_ms > now_ms());
-        let Some(retention) = requested.and_then(|requested| requested.strengthen_copy(in_force)) else {
+        let Some(retention) = requested.and_then(|requested| requested.stricter_retention_for_copy(in_force)) else {
             return Ok(());
         };
         let mut document = XmlDocument::new("Retention");
-        document.static_text("Mode", lock::lock_mode_name(retention.mode));
-        document.text("RetainUntilDate", &lock::format_retain_until(retention.until_ms));
+        document.unescaped_element("Mode", lock::lock_mode_name(retention.mode));
+        document.text_element("RetainUntilDate", &lock::format_retain_until(retention.until_ms));
         let mut request = self.build_request(Method::PUT, "retention");
         // S3 requires this header even to change from governance to compliance.
         if in_force.is_some_and(|current| current.mode != retention.mode) {
@@ -124,7 +124,7 @@ impl<'a> CopyUpdater<'a> {
     ) -> Result<(), ReplicationFailure> {
         let body = document.finish().into_bytes();
         request.headers.extend(content_md5_headers(&body)?);
-        self.route.send(&request, body).await.map(drop)
+        self.route.send_once(&request, body).await.map(drop)
     }
 }
 
@@ -147,7 +147,11 @@ mod tests {
             (compliance(1), governance(2), compliance(2)),
             (governance(2), compliance(1), compliance(2)),
         ] {
-            assert_eq!(requested.unwrap().strengthen_copy(copy_retention), sent, "{copy_retention:?} {requested:?}");
+            assert_eq!(
+                requested.unwrap().stricter_retention_for_copy(copy_retention),
+                sent,
+                "{copy_retention:?} {requested:?}"
+            );
         }
     }
 }

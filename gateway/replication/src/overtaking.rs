@@ -62,7 +62,7 @@ impl OvertakingWatchlist {
     pub(crate) fn record_write(&mut self, entry: ReplicationEntry, etag: CurrentEtag, is_repeat: bool, now: Instant) {
         let key = entry.id.key.clone();
         if is_repeat && !self.watched_keys.contains_key(&key) {
-            self.watch(key.clone(), WatchedKey::default(), now);
+            self.watch_key(key.clone(), WatchedKey::default(), now);
         }
         let Some(watched) = self.watched_keys.get_mut(&key) else { return };
         if is_repeat && !watched.delayed_etags.contains(&etag) {
@@ -73,7 +73,7 @@ impl OvertakingWatchlist {
     }
 
     /// Watches `key`, or watches it again after its check has failed.
-    pub(crate) fn watch(&mut self, key: String, watched: WatchedKey, now: Instant) {
+    pub(crate) fn watch_key(&mut self, key: String, watched: WatchedKey, now: Instant) {
         if self.watched_keys.insert(key.clone(), watched).is_none() {
             self.check_queue.push_back((now + MAX_REQUEST_DELAY, key));
         }
@@ -86,7 +86,7 @@ impl OvertakingWatchlist {
             let (_, key) = self.check_queue.pop_front()?;
             let Some(watched) = self.watched_keys.remove(&key) else { continue };
             if is_busy(&key) || watched.check_at.is_some_and(|due| due > now) {
-                self.watch(key, watched, now);
+                self.watch_key(key, watched, now);
             } else if watched.needs_check() {
                 return Some((key, watched));
             }

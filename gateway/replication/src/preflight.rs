@@ -71,7 +71,7 @@ pub(crate) async fn check_encryption_applied(
             "not sent: the target ignores server-side encryption, and would store the object in plain text",
         ));
     }
-    route.link.known_protections.insert(protection);
+    route.link.known_protections.insert_unless_full(protection);
     Ok(())
 }
 
@@ -85,7 +85,7 @@ async fn probe_part_encryption(
     let body = vec![0];
     let request =
         RemoteRequest { query, headers: content_md5_headers(&body)?, ..route.build_request(Method::PUT, key) };
-    Ok(route.send(&request, body).await?.headers().contains_key(SSE_HEADER))
+    Ok(route.send_once(&request, body).await?.headers().contains_key(SSE_HEADER))
 }
 
 /// Checks that the destination bucket has Object Lock. Passes if the target's keys may not read that setting, because
@@ -96,7 +96,7 @@ pub(crate) async fn check_object_lock_enabled(route: &ReplicationRoute) -> Resul
         return Ok(());
     }
     let has_lock =
-        match route.send(&route.subresource_request(Method::GET, ("", None), "object-lock"), Vec::new()).await {
+        match route.send_once(&route.subresource_request(Method::GET, ("", None), "object-lock"), Vec::new()).await {
             Ok(response) => lock::read_lock_configuration(&read_short_body(response).await?).is_ok(),
             Err(failure) if failure.has_code("AccessDenied") => return Ok(()),
             Err(failure) if failure.suggests_outage() => return Err(failure),
@@ -108,6 +108,6 @@ pub(crate) async fn check_object_lock_enabled(route: &ReplicationRoute) -> Resul
             "not sent: the destination bucket has no Object Lock, and would store the object unlocked",
         ));
     }
-    route.link.known_protections.insert(protection);
+    route.link.known_protections.insert_unless_full(protection);
     Ok(())
 }

@@ -195,7 +195,7 @@ impl QueueSender {
                 let Err(failure) = result else { return };
                 self.record_failure(&key, &failure);
                 if failure.suggests_outage() {
-                    self.watchlist.watch(key, watched, now);
+                    self.watchlist.watch_key(key, watched, now);
                 }
             }
         }
@@ -242,7 +242,8 @@ async fn resend_if_overtaken(
     key: &str,
     watched: &WatchedKey,
 ) -> Result<(), ReplicationFailure> {
-    let current_etag = route.head_object(key, None).await?.and_then(|headers| WrittenCopy::from_headers(&headers).etag);
+    let current_etag =
+        route.head_at_destination(key, None).await?.and_then(|headers| WrittenCopy::from_headers(&headers).etag);
     let Some(latest) = watched.entry_to_resend(&current_etag) else { return Ok(()) };
     entry::send_entry(route, latest).await?;
     let bucket = &route.bucket.name;

@@ -18,7 +18,7 @@ const MAX_VALUES: usize = 900_000;
 pub(crate) struct ExpiringSet(Mutex<Option<(Instant, HashSet<u64>)>>);
 
 impl ExpiringSet {
-    pub(crate) fn insert(&self, value: impl Hash) {
+    pub(crate) fn insert_unless_full(&self, value: impl Hash) {
         let mut state = self.0.lock();
         state.take_if(|(since, _)| since.elapsed() >= TIME_TO_LIVE);
         let (_, hashes) = state.get_or_insert_with(|| (Instant::now(), HashSet::new()));
@@ -45,11 +45,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_value_is_forgotten_after_its_lifetime() {
         let set = ExpiringSet::default();
-        set.insert("old");
+        set.insert_unless_full("old");
         assert!(set.contains("old") && !set.contains("new"));
         tokio::time::advance(TIME_TO_LIVE).await;
         assert!(!set.contains("old"));
-        set.insert("new");
+        set.insert_unless_full("new");
         assert!(!set.contains("old") && set.contains("new"));
     }
 }

@@ -95,7 +95,7 @@ impl ReplicationRoute {
     }
 
     /// Sends a request without object data, once.
-    pub(crate) async fn send(
+    pub(crate) async fn send_once(
         &self,
         request: &RemoteRequest<'_>,
         body: Vec<u8>,
@@ -103,7 +103,7 @@ impl ReplicationRoute {
         self.send_with_timeout(request, body, RESPONSE_TIMEOUT).await
     }
 
-    /// Like [`Self::send`], with another timeout.
+    /// Like [`Self::send_once`], with another timeout.
     pub(crate) async fn send_with_timeout(
         &self,
         request: &RemoteRequest<'_>,
@@ -116,13 +116,13 @@ impl ReplicationRoute {
     }
 
     /// Returns the headers of a version of `key` at the destination, or of its current version. `None` if there is none.
-    pub(crate) async fn head_object(
+    pub(crate) async fn head_at_destination(
         &self,
         key: &str,
         version: Option<&str>,
     ) -> Result<Option<HeaderMap>, ReplicationFailure> {
         let query = version.map(|version| ("versionId", version.to_owned())).into_iter().collect();
-        match self.send(&RemoteRequest { query, ..self.build_request(Method::HEAD, key) }, Vec::new()).await {
+        match self.send_once(&RemoteRequest { query, ..self.build_request(Method::HEAD, key) }, Vec::new()).await {
             Ok(response) => Ok(Some(response.headers().clone())),
             // The response to a HEAD has no error code. A 404 may concern the bucket, and a 400 the region.
             Err(failure) if failure.has_status(StatusCode::NOT_FOUND) => self.probe_bucket().await.map(|()| None),
@@ -134,7 +134,7 @@ impl ReplicationRoute {
     /// Checks that the destination bucket exists. The client learns the target's region and software from the response.
     pub(crate) async fn probe_bucket(&self) -> Result<(), ReplicationFailure> {
         let query = vec![("list-type", "2".to_owned()), ("max-keys", "1".to_owned())];
-        match self.send(&RemoteRequest { query, ..self.build_request(Method::GET, "") }, Vec::new()).await {
+        match self.send_once(&RemoteRequest { query, ..self.build_request(Method::GET, "") }, Vec::new()).await {
             Err(failure) if !failure.has_code("AccessDenied") => Err(failure),
             _ => Ok(()),
         }

@@ -69,7 +69,10 @@ pub(crate) struct SourceObject {
 }
 
 impl<'a> SourceVersion<'a> {
-    pub(crate) async fn open(route: &'a ReplicationRoute, id: &ReplicationEntryId) -> Result<Self, S3Error> {
+    pub(crate) async fn authorize_and_open(
+        route: &'a ReplicationRoute,
+        id: &ReplicationEntryId,
+    ) -> Result<Self, S3Error> {
         let version = RequestedVersion::Id(id.version.to_string());
         let access = owner::authorize_replication_read(&route.context.gateway, &route.bucket, &id.key, version).await?;
         Ok(Self { route, access, version: id.version })
@@ -148,7 +151,7 @@ impl<'a> SourceVersion<'a> {
         })
     }
 
-    pub(crate) async fn is_current(&self) -> Result<bool, S3Error> {
+    pub(crate) async fn fetch_is_current(&self) -> Result<bool, S3Error> {
         let lookup = self.look_up_version(VersionSelector::Current).await?;
         Ok(matches!(lookup, ObjectLookup { object: Some(object), .. } if object.record.version == self.version))
     }
@@ -157,7 +160,7 @@ impl<'a> SourceVersion<'a> {
     ///
     /// # Errors
     /// `AccessDenied` also if the version has tags or a lock that the owner may not read.
-    pub(crate) async fn load_object(&self) -> Result<SourceObject, S3Error> {
+    pub(crate) async fn load_object_metadata(&self) -> Result<SourceObject, S3Error> {
         let (_, opened) = metadata::load_and_unseal(&self.access, ByteSelection::Nothing, None).await?;
         self.check_same_bucket()?;
         let record = opened.record;
@@ -172,7 +175,7 @@ impl<'a> SourceVersion<'a> {
             (lock.legal_hold.is_some(), "s3:GetObjectLegalHold"),
         ] {
             if is_needed && !self.access.is_also_allowed(action, &record) {
-                return Err(S3Error::with(Code::AccessDenied, format!("The action {action} is not allowed.")));
+                return Err(S3Error::with_message(Code::AccessDenied, format!("The action {action} is not allowed.")));
             }
         }
         let is_md5 = record.etag.parts.is_none() && opened.key.is_none_or(|key| key.reveals_md5());
@@ -211,7 +214,7 @@ impl<'a> SourceVersion<'a> {
         )
         .await?;
         self.check_same_bucket()?;
-        let body = locate::locate_bytes(&opened.record, opened.bytes, opened.key)?;
+        let body = locate::to_located_range(&opened.record, opened.bytes, opened.key)?;
         Ok(body.into_stream(self.access.gateway().data_path(), entry.group))
     }
 
@@ -262,7 +265,7 @@ impl SourceObject {
         lock::insert_lock_headers(&mut headers, self.lock.encode().as_ref());
         match class {
             Some(class) => drop(headers.insert(STORAGE_CLASS_HEADER, header_value(class.to_owned())?)),
-            None => storage_class::insert_header(&mut headers, &self.record.attributes),
+            None => storage_class::insert_header_unless_standard(&mut headers, &self.record.attributes),
         }
         // Send only the kind of encryption. The target uses its own key, because key ids mean nothing there.
         let mut sse_headers = HeaderMap::new();

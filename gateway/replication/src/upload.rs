@@ -211,7 +211,7 @@ pub(crate) async fn create_multipart_upload(
     // Some stores and proxies refuse a POST without a length.
     headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     let request = RemoteRequest { headers, ..route.subresource_request(Method::POST, (key, None), "uploads") };
-    let response = route.send(&request, Vec::new()).await?;
+    let response = route.send_once(&request, Vec::new()).await?;
     let is_encrypted = response.headers().contains_key(SSE_HEADER);
     let body = read_short_body(response).await?;
     let field = |name| xml_child_text(&body, "InitiateMultipartUploadResult", name);
@@ -222,7 +222,7 @@ pub(crate) async fn create_multipart_upload(
 pub(crate) async fn abort_multipart_upload(route: &ReplicationRoute, key: &str, upload_id: &str) {
     let request =
         RemoteRequest { query: vec![("uploadId", upload_id.to_owned())], ..route.build_request(Method::DELETE, key) };
-    if let Err(error) = route.send(&request, Vec::new()).await {
+    if let Err(error) = route.send_once(&request, Vec::new()).await {
         tracing::debug!(target = route.destination.target, key, %error, "failed to abort an upload at the target");
     }
 }
@@ -270,7 +270,7 @@ async fn complete_multipart_upload(
 ) -> Result<WrittenCopy, ReplicationFailure> {
     let mut document = XmlDocument::new("CompleteMultipartUpload");
     for (number, etag) in (1..).zip(etags) {
-        document.open("Part").number("PartNumber", number).text("ETag", etag).close();
+        document.open("Part").number_element("PartNumber", number).text_element("ETag", etag).close();
     }
     let request =
         RemoteRequest { query: vec![("uploadId", upload_id.to_owned())], ..route.build_request(Method::POST, key) };
@@ -289,7 +289,7 @@ async fn complete_multipart_upload(
         WrittenCopy { etag: Some(etag.trim_matches('"').to_owned()), ..WrittenCopy::from_headers(&headers) };
     // Such an early response has no version id.
     if written.version.is_none()
-        && let Ok(Some(current)) = route.head_object(key, None).await
+        && let Ok(Some(current)) = route.head_at_destination(key, None).await
     {
         let current = WrittenCopy::from_headers(&current);
         written.version = current.version.filter(|_| current.etag == written.etag);
@@ -301,7 +301,11 @@ async fn complete_multipart_upload(
 fn xml_child_text(document: &[u8], root: &str, child_name: &str) -> anyhow::Result<String> {
     let mut child_text = None;
     for_each_xml_child(document.trim_ascii_start(), root, |name, reader| {
-        if name == child_name { reader.read_text().map(|text| child_text = Some(text)) } else { reader.skip_element() }
+        if name == child_name {
+            reader.read_text_and_leave().map(|text| child_text = Some(text))
+        } else {
+            reader.skip_element()
+        }
     })?;
     child_text.with_context(|| format!("the response's {root} has no {child_name}"))
 }

@@ -8,14 +8,14 @@ use axum::body::Body;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::HandlerResult;
-use cairn_gateway_protocol::bucket_name::without_view;
+use cairn_gateway_protocol::bucket_name::strip_view_suffix;
 use cairn_gateway_protocol::cors::{CorsConfiguration, CorsRequest, CorsRule};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestTarget;
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, request};
 
-use crate::warnings::may_warn;
+use crate::warnings::try_admit_warning;
 
 /// The headers that a response gets after its CORS headers.
 const HEADERS_ADDED_LATER: [HeaderName; 3] =
@@ -42,14 +42,14 @@ pub(crate) async fn handle_preflight(
     head: &request::Parts,
     target: &RequestTarget,
 ) -> HandlerResult {
-    let bad_request = |message: &str| S3Error::with(Code::BadRequest, message);
+    let bad_request = |message: &str| S3Error::with_message(Code::BadRequest, message);
     let text = |name| header_text(&head.headers, name);
     let origin = text(ORIGIN).ok_or_else(|| bad_request("Insufficient information. Origin request header needed."))?;
     let method = text(ACCESS_CONTROL_REQUEST_METHOD)
         .ok_or_else(|| bad_request("Invalid Access-Control-Request-Method: null"))?;
     let headers = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default();
     let request = CorsRequest { origin, method, headers };
-    let bucket = without_view(&target.bucket);
+    let bucket = strip_view_suffix(&target.bucket);
     let mut response = Response::new(Body::empty());
     let mut default_allows =
         || is_s3_route(target) && apply_default_cors(gateway, &request, Vec::new(), response.headers_mut());
@@ -62,7 +62,9 @@ pub(crate) async fn handle_preflight(
         },
     };
     let message = match settings.as_ref().and_then(|settings| settings.cors.as_ref()) {
-        Some(cors) => (!cors.add_headers(&request, response.headers_mut())).then(|| NOT_ALLOWED_MESSAGE.to_owned()),
+        Some(cors) => {
+            (!cors.add_headers_if_allowed(&request, response.headers_mut())).then(|| NOT_ALLOWED_MESSAGE.to_owned())
+        }
         None => (!default_allows()).then(|| {
             warn_of_refusal(gateway, bucket, origin);
             format!("{NO_RULES_MESSAGE} {}", refusal_advice(gateway))
@@ -70,7 +72,9 @@ pub(crate) async fn handle_preflight(
     };
     let Some(message) = message else { return Ok(response) };
     let resource = if target.key.is_empty() { "BUCKET" } else { "OBJECT" };
-    Err(S3Error::with(Code::AccessForbidden, message).detail("Method", method).detail("ResourceType", resource))
+    Err(S3Error::with_message(Code::AccessForbidden, message)
+        .with_detail("Method", method)
+        .with_detail("ResourceType", resource))
 }
 
 /// A cross-origin request from a browser.
@@ -88,7 +92,7 @@ impl CrossOriginRequest {
         let method =
             header_text(&head.headers, ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(head.method.as_str()).to_owned();
         // A view has the CORS rules of its bucket.
-        let bucket = without_view(&target.bucket).to_owned();
+        let bucket = strip_view_suffix(&target.bucket).to_owned();
         // Browsers also send `Origin` with a write to the page's own origin, which needs no permission.
         let is_same_origin = head.headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin");
         let uses_default = is_s3_route(target) && !is_same_origin;
@@ -116,7 +120,7 @@ impl CrossOriginRequest {
         };
         let request = CorsRequest { origin: &self.origin, method: &self.method, headers: "" };
         if let Some(cors) = settings.as_ref().and_then(|settings| settings.cors.as_ref()) {
-            cors.add_headers(&request, headers);
+            cors.add_headers_if_allowed(&request, headers);
         } else if self.uses_default {
             // Browsers ignore a wildcard here if the request has credentials.
             let exposed = headers.keys().cloned().chain(HEADERS_ADDED_LATER);
@@ -165,7 +169,7 @@ fn apply_default_cors(
     let origins = gateway.settings().cors_origins.clone().unwrap_or_else(any);
     let rule =
         CorsRule { origins, methods: vec![request.method.to_owned()], headers: any(), exposed, ..CorsRule::default() };
-    CorsConfiguration(vec![rule]).add_headers(request, response)
+    CorsConfiguration(vec![rule]).add_headers_if_allowed(request, response)
 }
 
 fn refusal_advice(gateway: &Gateway) -> &'static str {
@@ -179,7 +183,7 @@ fn refusal_advice(gateway: &Gateway) -> &'static str {
 
 /// Logs a refusal, because a browser hides the response from the page.
 fn warn_of_refusal(gateway: &Gateway, bucket: &str, origin: &str) {
-    if may_warn("cors") {
+    if try_admit_warning("cors") {
         tracing::warn!(bucket, origin, advice = refusal_advice(gateway), "no CORS rule allows a browser's request");
     }
 }

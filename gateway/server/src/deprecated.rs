@@ -8,6 +8,8 @@ use futures::future::BoxFuture;
 use http::HeaderMap;
 
 use crate::access_log::{AccessLogTarget, LoggedCopySource};
+use crate::options::ServerHooks;
+use crate::server::StartupHandle;
 use crate::tls::{AcmeSettings, TlsCertificate, TlsError, TlsOptions, TlsTerminator};
 
 impl AccessLogTarget {
@@ -49,5 +51,22 @@ impl TlsTerminator {
         options: &TlsOptions,
     ) -> BoxFuture<'_, Result<Arc<Self>, TlsError>> {
         Self::from_acme(settings, client, options)
+    }
+}
+
+impl StartupHandle {
+    #[deprecated(note = "renamed to `report_startup_work`")]
+    pub fn report_work(&self, reason: &'static str) {
+        self.report_startup_work(reason);
+    }
+
+    #[deprecated(note = "renamed to `report_startup_blocked`")]
+    pub fn report_wait(&self, reason: &'static str) {
+        self.report_startup_blocked(reason);
+    }
+
+    #[deprecated(note = "renamed to `start_serving`")]
+    pub fn finish(&self, gateway: Gateway, hooks: ServerHooks) {
+        self.start_serving(gateway, hooks);
     }
 }

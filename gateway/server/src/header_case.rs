@@ -50,7 +50,7 @@ thread_local! {
 
 impl HeaderCase {
     /// Returns the spelling of `name`, which is in lower case.
-    pub(crate) fn spell(self, name: &str) -> String {
+    pub(crate) fn format_header_name(self, name: &str) -> String {
         if self == Self::Lower || stays_in_lower_case(name) {
             return name.to_owned();
         }
@@ -58,7 +58,7 @@ impl HeaderCase {
     }
 
     /// Makes hyper write the names of `response` in this case. Call it once the response has all its headers.
-    pub(crate) fn apply<B>(self, response: &mut Response<B>) {
+    pub(crate) fn apply_to_response<B>(self, response: &mut Response<B>) {
         if self == Self::Lower {
             return;
         }
@@ -106,7 +106,7 @@ fn request_head(names: &[HeaderName]) -> String {
     let others = names.iter().filter(|name| ADDED_BY_HYPER.iter().all(|(added, _)| added != *name));
     let mut head = "PUT / HTTP/1.1\r\n".to_owned();
     for (name, value) in others.map(|name| (name.clone(), "0")).chain(ADDED_BY_HYPER) {
-        head += &format!("{}: {value}\r\n", HeaderCase::Aws.spell(name.as_str()));
+        head += &format!("{}: {value}\r\n", HeaderCase::Aws.format_header_name(name.as_str()));
     }
     head + "\r\n"
 }
@@ -141,7 +141,7 @@ mod tests {
             for name in names {
                 response.headers_mut().append(HeaderName::try_from(*name).unwrap(), HeaderValue::from(1));
             }
-            case.apply(&mut response);
+            case.apply_to_response(&mut response);
             std::future::ready(Ok::<_, Infallible>(response))
         });
         client.write_all(b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n").await.unwrap();
@@ -176,8 +176,9 @@ mod tests {
     fn the_cache_is_bounded_and_user_metadata_does_not_fill_it() {
         let cached_after = |prefix: &str| {
             for number in 0..2 * MAX_CACHED_LISTS {
-                HeaderCase::Aws
-                    .apply(&mut Response::builder().header(format!("{prefix}{number}"), 1).body(()).unwrap());
+                HeaderCase::Aws.apply_to_response(
+                    &mut Response::builder().header(format!("{prefix}{number}"), 1).body(()).unwrap(),
+                );
             }
             SPELLINGS.with_borrow(HashMap::len)
         };

@@ -45,7 +45,7 @@ impl MinRateTimer {
     }
 
     /// Also ends a wait that has lasted `max_stall`, once `shutdown_token` is cancelled.
-    pub(crate) fn with_shutdown(self, shutdown_token: ShutdownToken, max_stall: Duration) -> Self {
+    pub(crate) fn with_shutdown_stall_limit(self, shutdown_token: ShutdownToken, max_stall: Duration) -> Self {
         Self { shutdown: Some((shutdown_token, max_stall)), ..self }
     }
 
@@ -138,7 +138,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn shutdown_ends_only_a_wait_that_has_stalled() {
         let shutdown_token = ShutdownToken::default();
-        let new = || MinRateTimer::new(0, WINDOW).with_shutdown(shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
+        let new =
+            || MinRateTimer::new(0, WINDOW).with_shutdown_stall_limit(shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
         let ends_within = async |pace: &mut MinRateTimer, seconds| {
             timeout(Duration::from_secs(seconds), poll_fn(|cx| pace.poll_timeout(cx))).await.is_ok()
         };

@@ -33,7 +33,7 @@ impl ReadinessCache {
     }
 
     /// Returns whether the cluster is ready. Concurrent callers share one check.
-    pub(crate) async fn is_ready(&self) -> bool {
+    pub(crate) async fn check_ready_cached(&self) -> bool {
         let result = {
             let mut last = self.last.lock();
             match &*last {
@@ -76,9 +76,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn concurrent_callers_share_one_check() {
         let (ready, checks) = counting_cache(Duration::from_millis(1_500));
-        assert!(join_all((0..100).map(|_| ready.is_ready())).await.into_iter().all(|ready| ready));
+        assert!(join_all((0..100).map(|_| ready.check_ready_cached())).await.into_iter().all(|ready| ready));
         assert_eq!(checks.load(Ordering::Relaxed), 1);
-        assert!(ready.is_ready().await);
+        assert!(ready.check_ready_cached().await);
         assert_eq!(checks.load(Ordering::Relaxed), 2, "the first result must expire after a second");
     }
 
@@ -86,7 +86,7 @@ mod tests {
     async fn the_cluster_is_checked_at_most_once_per_second() {
         let (ready, checks) = counting_cache(Duration::ZERO);
         for _ in 0..40 {
-            assert!(ready.is_ready().await);
+            assert!(ready.check_ready_cached().await);
             sleep(Duration::from_millis(100)).await;
         }
         assert_eq!(checks.load(Ordering::Relaxed), 4);
@@ -96,10 +96,10 @@ mod tests {
     async fn a_cancelled_caller_does_not_restart_the_check() {
         let (ready, checks) = counting_cache(Duration::from_millis(900));
         for _ in 0..8 {
-            let cancelled = tokio::time::timeout(Duration::from_millis(100), ready.is_ready()).await;
+            let cancelled = tokio::time::timeout(Duration::from_millis(100), ready.check_ready_cached()).await;
             assert!(cancelled.is_err());
         }
-        assert!(ready.is_ready().await);
+        assert!(ready.check_ready_cached().await);
         assert_eq!(checks.load(Ordering::Relaxed), 1);
     }
 
@@ -107,7 +107,7 @@ mod tests {
     async fn an_unresponsive_cluster_is_not_ready() {
         let (ready, _) = counting_cache(Duration::from_secs(60));
         let started = Instant::now();
-        assert!(!ready.is_ready().await);
+        assert!(!ready.check_ready_cached().await);
         assert_eq!(started.elapsed(), CHECK_TIMEOUT);
     }
 }

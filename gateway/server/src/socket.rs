@@ -45,7 +45,7 @@ impl PacedSocket {
 
     /// Also fails a stalled write once `shutdown_token` is cancelled.
     pub(super) fn with_shutdown(self, shutdown_token: ShutdownToken) -> Self {
-        Self { write_pace: self.write_pace.with_shutdown(shutdown_token, SHUTDOWN_STALL_TIMEOUT), ..self }
+        Self { write_pace: self.write_pace.with_shutdown_stall_limit(shutdown_token, SHUTDOWN_STALL_TIMEOUT), ..self }
     }
 
     /// Returns the next byte without consuming it, or `None` at the end of the stream.

@@ -9,6 +9,6 @@ static WARNING_RATES: LazyLock<RequestRateLimiter> =
     LazyLock::new(|| RequestRateLimiter::with_interval(Duration::from_secs(600), 1));
 
 /// Returns whether a warning of this kind may be logged now.
-pub(crate) fn may_warn(kind: &'static str) -> bool {
+pub(crate) fn try_admit_warning(kind: &'static str) -> bool {
     WARNING_RATES.try_admit(Instant::now(), || RateLimitKey::Key(kind.to_owned())).is_ok()
 }

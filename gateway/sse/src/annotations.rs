@@ -91,7 +91,7 @@ fn keyring_from_data_key(key: &DataKey) -> Result<Keyring, S3Error> {
 fn reject_sse_c(key_kind: &SealingKeyKind) -> Result<(), S3Error> {
     match key_kind {
         SealingKeyKind::Customer => {
-            Err(S3Error::with(Code::InvalidRequest, "Objects with SSE-C cannot have annotations."))
+            Err(S3Error::with_message(Code::InvalidRequest, "Objects with SSE-C cannot have annotations."))
         }
         _ => Ok(()),
     }

@@ -122,7 +122,7 @@ impl From<InheritKeysError> for S3Error {
     fn from(error: InheritKeysError) -> Self {
         match error {
             InheritKeysError::Seal(error) => key_unavailable_error(error),
-            InheritKeysError::TooManyKeys => S3Error::with(
+            InheritKeysError::TooManyKeys => S3Error::with_message(
                 Code::LimitExceeded,
                 format!(
                     "The bucket has more than {MAX_INHERITED_KEYS} encryption keys, one for each bucket that it was \

@@ -35,7 +35,7 @@ pub(crate) async fn unseal_for_metadata(
 ) -> Result<DataKey, S3Error> {
     let keyring = match (&stored.by, customer_key) {
         (SealingKeyKind::Customer, None) => {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::InvalidRequest,
                 "The object was stored using a form of Server Side Encryption. The correct parameters must be \
                  provided to retrieve the object.",
@@ -94,5 +94,5 @@ async fn load_unsealing_keyring(
 }
 
 pub(crate) fn not_applicable_error() -> S3Error {
-    S3Error::with(Code::InvalidRequest, "The encryption parameters are not applicable to this object.")
+    S3Error::with_message(Code::InvalidRequest, "The encryption parameters are not applicable to this object.")
 }

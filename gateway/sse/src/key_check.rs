@@ -21,12 +21,13 @@ const CONCURRENT_QUERIES_PER_GROUP: usize = 8;
 /// Continues the check for at most `time_limit`, and returns whether any bucket is still unchecked.
 pub async fn continue_key_check(gateway: &Gateway, client: &Client, time_limit: Duration) -> bool {
     let groups: Vec<_> = client.map().metadata_groups().collect();
-    let _ = timeout(time_limit, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
+    let _ = timeout(time_limit, join_all(groups.iter().map(|group| check_group_bucket_keys(gateway, client, *group))))
+        .await;
     let progress = gateway.bucket_key_check();
     !progress.unchecked.is_empty() || groups.iter().any(|group| !progress.listed.contains(group))
 }
 
-async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
+async fn check_group_bucket_keys(gateway: &Gateway, client: &Client, group: GroupId) {
     let is_listed = gateway.bucket_key_check().listed.contains(&group);
     if !is_listed {
         let Ok(buckets) = client.read(group, queries::BucketsWith { setting: BucketSetting::Keys }).await else {

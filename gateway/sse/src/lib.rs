@@ -227,7 +227,7 @@ impl ObjectEncryption {
 ///
 /// # Errors
 /// `MetadataTooLarge`.
-pub fn encrypt_attributes(
+pub fn encrypt_attributes_if_enabled(
     encryption: Option<&ObjectEncryption>,
     metadata: ObjectAttributes,
     nonce_and_tag: Option<NonceAndTag>,
@@ -248,14 +248,17 @@ pub fn encrypt_attributes(
 ///
 /// # Errors
 /// `InternalError`.
-pub fn encrypt_checksum(key: Option<&DataKey>, checksum: Option<&Checksum>) -> Result<Option<Checksum>, S3Error> {
+pub fn encrypt_checksum_if_keyed(
+    key: Option<&DataKey>,
+    checksum: Option<&Checksum>,
+) -> Result<Option<Checksum>, S3Error> {
     let (Some(key), Some(checksum)) = (key, checksum) else { return Ok(checksum.cloned()) };
     let value = key.seal_metadata(checksum.value.to_vec()).ok_or(Code::InternalError)?.into();
     Ok(Some(Checksum { value, ..checksum.clone() }))
 }
 
 /// Decrypts a stored checksum in place. Clears it if it cannot be decrypted.
-pub fn decrypt_checksum(key: Option<&DataKey>, stored: &mut Option<Checksum>) {
+pub fn decrypt_or_clear_checksum(key: Option<&DataKey>, stored: &mut Option<Checksum>) {
     let Some(checksum) = stored else { return };
     if let Some(value) = key.and_then(|key| key.unseal_metadata(&checksum.value)) {
         checksum.value = value.into();
@@ -325,7 +328,7 @@ pub struct DecryptedObject {
 ///
 /// # Errors
 /// `InvalidRequest` if the SSE-C key is wrong, missing or unexpected.
-pub async fn decrypt_object(
+pub async fn unseal_key_and_metadata(
     access: &BucketAccess,
     object: LocatedObject,
     customer_key: Option<&CustomerKey>,
@@ -341,7 +344,7 @@ pub async fn decrypt_object(
     )
 }
 
-/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`decrypt_object`], it
+/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`unseal_key_and_metadata`], it
 /// checks no `kms:` action.
 pub async fn decrypt_metadata(
     access: &BucketAccess,
@@ -354,7 +357,7 @@ pub async fn decrypt_metadata(
             &stored,
             object,
         ),
-        None => decrypt_object(access, object, customer_key).await,
+        None => unseal_key_and_metadata(access, object, customer_key).await,
     }
 }
 
@@ -375,11 +378,11 @@ impl DecryptedObject {
             .and_then(|metadata| postcard::from_bytes::<ObjectAttributes>(&metadata).ok());
         let metadata = metadata.ok_or_else(|| log_internal_error("failed to decrypt an object's metadata"))?;
         record.attributes = ObjectAttributes { labels: record.attributes.labels, ..metadata };
-        decrypt_checksum(Some(&key), &mut record.checksum);
+        decrypt_or_clear_checksum(Some(&key), &mut record.checksum);
         if let LocatedBytes::Inline { part: Some(part), .. } | LocatedBytes::Chunks { part: Some(part), .. } =
             &mut bytes
         {
-            decrypt_checksum(Some(&key), &mut part.checksum);
+            decrypt_or_clear_checksum(Some(&key), &mut part.checksum);
         }
         if let (LocatedBytes::Inline { bytes, .. }, Some(nonce_and_tag)) = (&mut bytes, &stored.seal)
             && !bytes.is_empty()
@@ -408,7 +411,7 @@ pub async fn check_append_encryption(
     let is_compatible = match (&requested, existing.as_ref().map(|existing| &existing.by)) {
         (RequestedEncryption::Customer(_), _) | (_, Some(SealingKeyKind::Customer)) => {
             let problem = "Appending is not supported for objects encrypted with a customer-provided key.";
-            return Err(S3Error::with(Code::InvalidRequest, problem));
+            return Err(S3Error::with_message(Code::InvalidRequest, problem));
         }
         (_, None) => ObjectEncryption::for_request(access, headers).await?.is_none(),
         (RequestedEncryption::Nothing, _) | (RequestedEncryption::S3, Some(SealingKeyKind::Bucket)) => true,
@@ -437,7 +440,7 @@ pub async fn reseal_with_kms_key(
         let problem = format!(
             "The UpdateObjectEncryption operation doesn't support {source_kind} source objects. {SUPPORTED_SOURCES}"
         );
-        S3Error::with(Code::InvalidRequest, problem)
+        S3Error::with_message(Code::InvalidRequest, problem)
     };
     let stored = StoredEncryption::from_attributes(attributes)?.ok_or_else(|| unsupported_error("unencrypted"))?;
     if stored.by == SealingKeyKind::Customer {
@@ -462,7 +465,7 @@ pub async fn reseal_with_kms_key(
 /// Returns the data key for writing a part of a multipart upload, or `None` if the upload is not encrypted.
 ///
 /// # Errors
-/// As [`decrypt_object`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
+/// As [`unseal_key_and_metadata`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
 pub async fn data_key_for_new_part(
     access: &BucketAccess,
     upload: &UploadRecord,

@@ -12,10 +12,10 @@ use cairn_gateway_core::identity::{Caller, CallerIdentity};
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_data::{DataPath, DataSettings};
-use cairn_gateway_ops::dispatch::dispatch;
+use cairn_gateway_ops::dispatch::authorize_and_dispatch;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::RequestTarget;
-use cairn_gateway_protocol::router::route;
+use cairn_gateway_protocol::router::find_operation;
 use cairn_gateway_protocol::table::OperationSpec;
 use cairn_storage_api::client::{
     Client, ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RepairService, ServiceError,
@@ -111,7 +111,7 @@ impl InMemoryCluster {
         body: impl Into<Bytes>,
     ) -> Result<TestResponse, S3Error> {
         let (row, request) = self.build_request(method, target, headers, body.into())?;
-        let (head, body) = dispatch(&self.gateway, row, request).await?.into_parts();
+        let (head, body) = authorize_and_dispatch(&self.gateway, row, request).await?.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         Ok(TestResponse { status: head.status, headers: head.headers, body })
     }
@@ -132,7 +132,7 @@ impl InMemoryCluster {
             .map(|(name, value)| (name.parse::<HeaderName>().unwrap(), HeaderValue::try_from(*value).unwrap()))
             .collect();
         header_map.insert("content-length", HeaderValue::from(body.len()));
-        let row = route(&method, &target, &header_map)?;
+        let row = find_operation(&method, &target, &header_map)?;
         let request = GatewayRequest {
             id: "0123456789ABCDEF".into(),
             bucket: target.bucket,
@@ -199,7 +199,7 @@ impl TestResponse {
     }
 
     /// Returns the text of the first XML element with this name, or an empty string if there is none.
-    pub fn xml_element(&self, name: &str) -> &str {
+    pub fn xml_element_text(&self, name: &str) -> &str {
         let rest = self.text().split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
         rest.split_once(&format!("</{name}>")).map_or("", |(text, _)| text)
     }
@@ -230,7 +230,7 @@ fn disk_id(number: usize) -> DiskId {
     DiskId([u8::try_from(number).unwrap() + 1; 16])
 }
 
-async fn wait_twice(pause: Option<Arc<Barrier>>) {
+async fn pause_at_barrier(pause: Option<Arc<Barrier>>) {
     if let Some(barrier) = pause {
         barrier.wait().await;
         barrier.wait().await;
@@ -244,12 +244,12 @@ impl MetaService for InMemoryBackend {
         *self.issued_ms.lock() = envelope.operation.issued_ms;
         let entry = (*log_index, CommandBatch { stamped_ms: now_ms(), envelopes: vec![envelope] });
         let result = self.group(group).apply(&[entry], b"").unwrap().remove(0).remove(0);
-        wait_twice(self.command_pause.lock().take()).map(|()| Ok(result)).boxed()
+        pause_at_barrier(self.command_pause.lock().take()).map(|()| Ok(result)).boxed()
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         let response = self.group(group).query(&query).unwrap();
-        wait_twice(self.query_pause.lock().take()).map(|()| Ok(response)).boxed()
+        pause_at_barrier(self.query_pause.lock().take()).map(|()| Ok(response)).boxed()
     }
 }
 

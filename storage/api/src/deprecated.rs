@@ -10,7 +10,7 @@ use cairn_storage_base::types::{
 };
 use zeroize::Zeroizing;
 
-use crate::client::{Client, CommandResult, ServiceError};
+use crate::client::{Client, CommandResult, DiskService, RepairService, ServiceError};
 use crate::cluster::diagnosis::{ClusterFacts, ClusterProblem};
 use crate::cluster::failure::{DiskFailure, DiskFailureKind};
 use crate::cluster::report::{DiskReport, NodeReport};
@@ -35,7 +35,7 @@ use crate::meta::replication::{
 use crate::meta::{CacheScope, Command, CommandEnvelope, Query, QueryResponse, Rejection, RootCommand, TypedCommand};
 use crate::seal::transport::EphemeralKeyPair;
 use crate::seal::{Keyring, SealError};
-use crate::status::StoppedReplicaReport;
+use crate::status::{ClusterOverview, StoppedReplicaReport};
 
 impl AnnotationSet {
     #[deprecated(note = "renamed to `from_attributes`")]
@@ -62,6 +62,11 @@ impl BackupCommand {
 }
 
 impl BucketSetting {
+    #[deprecated(note = "renamed to `key_byte`")]
+    pub fn tag(self) -> u8 {
+        self.key_byte()
+    }
+
     #[deprecated(note = "renamed to `required_level`")]
     pub fn level(self) -> ClusterLevel {
         self.required_level()
@@ -88,6 +93,21 @@ impl ChunkSpan {
 }
 
 impl Client {
+    #[deprecated(note = "renamed to `disk_service`")]
+    pub fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
+        self.disk_service(id)
+    }
+
+    #[deprecated(note = "renamed to `repair_service`")]
+    pub fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
+        self.repair_service(id)
+    }
+
+    #[deprecated(note = "renamed to `fetch_overview`")]
+    pub async fn overview(&self) -> Result<ClusterOverview, ServiceError> {
+        self.fetch_overview().await
+    }
+
     #[deprecated(note = "renamed to `submit_authorized`")]
     pub async fn submit_as<C: TypedCommand>(
         &self,
@@ -337,6 +357,11 @@ impl Keyring {
 }
 
 impl LabelRevision {
+    #[deprecated(note = "renamed to `is_changed_since_write`")]
+    pub fn is_change(self) -> bool {
+        self.is_changed_since_write()
+    }
+
     #[deprecated(note = "renamed to `for_tags`")]
     pub fn of_tags(time_ms: UnixMillis, attributes: &ObjectAttributes) -> Self {
         Self::for_tags(time_ms, attributes)
@@ -440,9 +465,14 @@ impl Query {
 }
 
 impl QuotaShare {
+    #[deprecated(note = "renamed to `allows_growth`")]
+    pub fn allows(&self, growth: UsageAmount, now_ms: UnixMillis) -> bool {
+        self.allows_growth(growth, now_ms)
+    }
+
     #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
     pub fn has_room(&self, growth: (u64, u64), now_ms: UnixMillis) -> bool {
-        self.allows(growth.into(), now_ms)
+        self.allows_growth(growth.into(), now_ms)
     }
 
     #[deprecated(note = "renamed to `PROVISIONAL_LIFETIME_MS`")]
@@ -491,21 +521,21 @@ impl ReplicationConfig {
         self.enabled_rules(destination)
     }
 
-    #[deprecated(note = "renamed to `matching_rule`")]
+    #[deprecated(note = "renamed to `top_matching_rule`")]
     pub fn rule_for(
         &self,
         destination: &ReplicationDestination,
         key: &str,
         tags: Option<&Bytes>,
     ) -> Option<&ReplicationRule> {
-        self.matching_rule(destination, key, tags)
+        self.top_matching_rule(destination, key, tags)
     }
 }
 
 impl Retention {
-    #[deprecated(note = "renamed to `strengthen_copy`")]
+    #[deprecated(note = "renamed to `stricter_retention_for_copy`")]
     pub fn strengthen(self, copy_retention: Option<Self>) -> Option<Self> {
-        self.strengthen_copy(copy_retention)
+        self.stricter_retention_for_copy(copy_retention)
     }
 
     #[deprecated(note = "renamed to `allows_change_to`")]
@@ -541,6 +571,16 @@ impl SiteId {
 }
 
 impl SpaceByDisk {
+    #[deprecated(note = "renamed to `has_space_for_snapshot`")]
+    pub fn fits_snapshot(&self, bytes: u64, disk: DiskId) -> bool {
+        self.has_space_for_snapshot(bytes, disk)
+    }
+
+    #[deprecated(note = "renamed to `has_space_for_voter`")]
+    pub fn fits_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
+        self.has_space_for_voter(from, to)
+    }
+
     #[deprecated(note = "renamed to `refused_snapshot_bytes`")]
     pub fn refused_snapshot(&self, group: GroupId, replica: ReplicaId) -> Option<u64> {
         self.refused_snapshot_bytes(group, replica)
@@ -684,15 +724,25 @@ impl<'r> LifecycleEvaluator<'r> {
 }
 
 impl Quota {
+    #[deprecated(note = "renamed to `allows_growth`")]
+    pub fn allows(&self, used: UsageAmount, growth: UsageAmount) -> bool {
+        self.allows_growth(used, growth)
+    }
+
     #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
     pub fn has_room(&self, used: (u64, u64), growth: (u64, u64)) -> bool {
-        self.allows(used.into(), growth.into())
+        self.allows_growth(used.into(), growth.into())
     }
 }
 
 impl BucketUsage {
+    #[deprecated(note = "renamed to `quota_allows_change`")]
+    pub fn allows(&self, added: UsageAmount, removed: UsageAmount) -> bool {
+        self.quota_allows_change(added, removed)
+    }
+
     #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
     pub fn has_room(&self, added: (u64, u64), removed: (u64, u64)) -> bool {
-        self.allows(added.into(), removed.into())
+        self.quota_allows_change(added.into(), removed.into())
     }
 }

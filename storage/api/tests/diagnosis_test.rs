@@ -5,7 +5,7 @@ use cairn_storage_api::cluster::failure::DiskFailureKind;
 use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, NodeReport, UnreachablePeer};
 use cairn_storage_api::status::{ClusterOverview, StoppedReplicaReport};
 use cairn_storage_base::types::{ClusterId, ClusterMap, DiskState, GroupId, NodeId, ReplicaId};
-use cairn_storage_testing::fixtures::{disk, healthy_cluster};
+use cairn_storage_testing::fixtures::{disk_id, healthy_cluster};
 
 fn join_problems(problems: impl IntoIterator<Item = impl ToString>) -> String {
     problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join(", ")
@@ -22,7 +22,11 @@ impl DiagnosisFixture {
     fn new() -> Self {
         let report = |number: u8| NodeReport {
             node: NodeId(number.into()),
-            disks: vec![DiskReport { disk: Some(disk(number)), path: format!("/d{number}"), ..DiskReport::default() }],
+            disks: vec![DiskReport {
+                disk: Some(disk_id(number)),
+                path: format!("/d{number}"),
+                ..DiskReport::default()
+            }],
             ..NodeReport::default()
         };
         Self { overview: healthy_cluster(5), reports: (1..=5).map(report).collect(), unavailable: Vec::new() }
@@ -131,7 +135,7 @@ const CASES: &[DiagnosisCase] = &[
         &["remove"],
     ),
     (
-        |it| it.fail_disk(2, "its directory now holds disk 9").reports[1].disks[0].replaced_by = Some(disk(9)),
+        |it| it.fail_disk(2, "its directory now holds disk 9").reports[1].disks[0].replaced_by = Some(disk_id(9)),
         "disk-replaced",
         &["/d2 on n2", "mount it", "removed automatically"],
         &[],
@@ -181,7 +185,7 @@ const CASES: &[DiagnosisCase] = &[
     ),
     (
         |it| {
-            it.map().groups[1].replicas[2].1 = disk(4);
+            it.map().groups[1].replicas[2].1 = disk_id(4);
             it.reports[3].disks[0].path = "/my disk".to_owned();
             it.kill_node(1).kill_node(2).stall_leader();
         },
@@ -191,7 +195,7 @@ const CASES: &[DiagnosisCase] = &[
     ),
     (
         |it| {
-            it.map().groups.iter_mut().for_each(|group| group.replicas.push((ReplicaId(4), disk(4))));
+            it.map().groups.iter_mut().for_each(|group| group.replicas.push((ReplicaId(4), disk_id(4))));
             it.kill_node(1).kill_node(2).stall_leader();
         },
         "no-majority",

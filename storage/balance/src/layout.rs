@@ -63,7 +63,7 @@ fn activate_pending_scheme(layout: &mut DataLayout, topology: &Topology, guarant
     layout.epoch = epoch;
 }
 
-fn create_tables(mut map: ClusterMap, epoch: Epoch) -> ClusterMap {
+fn with_tables_if_missing(mut map: ClusterMap, epoch: Epoch) -> ClusterMap {
     if !map.layout.uses_ranges() {
         let topology = Topology::from_map(&map);
         let guaranteed = FailureTolerance::guaranteed(&map);
@@ -77,7 +77,7 @@ fn create_tables(mut map: ClusterMap, epoch: Epoch) -> ClusterMap {
 /// Returns the first map of a new cluster, with its tables. A scheme that the disks cannot hold yet waits for [`plan_placement_step`].
 pub fn with_initial_tables(map: ClusterMap) -> ClusterMap {
     let epoch = map.epoch;
-    create_tables(map, epoch)
+    with_tables_if_missing(map, epoch)
 }
 
 /// Gives short chunks one copy more than the current scheme has parity shards, and at least three, so that they survive
@@ -90,7 +90,7 @@ pub fn match_copies_to_parity(map: &mut ClusterMap) -> bool {
 /// Returns the successor of `map` that places chunks by ranges, or an equal map if it does so already. No slot is
 /// filling: the disks find their misplaced chunks and hand them over.
 pub fn with_range_placement(map: &ClusterMap) -> ClusterMap {
-    create_tables(map.clone(), next_epoch(map))
+    with_tables_if_missing(map.clone(), next_epoch(map))
 }
 
 /// Returns the successor of `map` that stores chunks in `form` and places them by ranges, or an equal map if `form` is
@@ -129,7 +129,7 @@ pub fn with_redundancy(map: &ClusterMap, form: StorageForm) -> Result<ClusterMap
             epoch,
         );
     }
-    Ok(create_tables(successor, epoch))
+    Ok(with_tables_if_missing(successor, epoch))
 }
 
 /// Estimates the fraction of the stored copies that [`with_range_placement`] would move.

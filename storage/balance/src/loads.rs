@@ -113,7 +113,7 @@ impl TableLoads {
     }
 
     /// Returns the disks below their share, or only those with too few slots, the emptiest first.
-    pub fn receivers(&self, only_underloaded: bool) -> impl Iterator<Item = usize> + '_ {
+    pub fn disks_short_of_slots(&self, only_underloaded: bool) -> impl Iterator<Item = usize> + '_ {
         let disks = if only_underloaded { &self.underloaded } else { &self.below_share };
         disks.iter().map(|rank| rank.disk)
     }

@@ -23,7 +23,7 @@ pub fn placement_step_interval(map: &ClusterMap) -> Duration {
 pub fn disks_with_pending_moves(map: &ClusterMap) -> Vec<DiskId> {
     let mut filling = HashSet::new();
     let mut leaving = HashSet::new();
-    for row in map.layout.current_tables().flat_map(|(_, table)| table.rows()) {
+    for row in map.layout.tables_for_new_pieces().flat_map(|(_, table)| table.rows()) {
         filling.extend(row.slots.iter().filter(|slot| slot.filling).map(|slot| slot.disk));
         leaving.extend(row.leaving.iter().map(|leaver| leaver.disk));
     }

@@ -80,7 +80,7 @@ impl Topology {
     }
 
     /// Returns the index of a disk that accepts chunks.
-    pub fn disk_index(&self, disk: DiskId) -> Option<usize> {
+    pub fn accepting_disk_index(&self, disk: DiskId) -> Option<usize> {
         if let DiskRole::Accepting(index) = self.role(disk) { Some(index) } else { None }
     }
 }

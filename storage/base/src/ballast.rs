@@ -18,9 +18,9 @@ use rustix::fs::FallocateFlags;
 use crate::{durable, runtime};
 
 const BALLAST_FILE: &str = "ballast";
-/// The temporary file that [`can_allocate`] creates and removes.
+/// The temporary file that [`try_trial_allocation`] creates and removes.
 const TRIAL_FILE: &str = "ballast.trial";
-/// The bytes by which [`can_allocate`] reduces its request, because XFS keeps the last free blocks for the file's
+/// The bytes by which [`try_trial_allocation`] reduces its request, because XFS keeps the last free blocks for the file's
 /// metadata.
 const TRIAL_MARGIN: u64 = 256 << 10;
 /// The free inodes that a disk needs: enough for the files that opening it creates.
@@ -71,10 +71,10 @@ impl Ballast {
         if full_len == 0 {
             return free_space;
         }
-        let current_len = file_len(&self.path).min(full_len);
+        let current_len = file_len_or_zero(&self.path).min(full_len);
         if free_space < full_len / 4 && current_len > full_len / 4 * 3 {
             tracing::warn!(path = %self.path.display(), free = free_space, "disk is full; releasing a part of its ballast file");
-            shrink_file(&self.path, full_len / 4 * 3);
+            truncate_and_sync_or_warn(&self.path, full_len / 4 * 3);
         } else if current_len < full_len
             && free_space >= full_len / 2 + full_len / 8
             && self.may_grow.load(Ordering::Relaxed)
@@ -82,7 +82,7 @@ impl Ballast {
             let new_len = full_len.min(current_len + (free_space - full_len / 2));
             if let Err(error) = grow_file(&self.path, new_len, preallocate) {
                 tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
-                shrink_file(&self.path, current_len);
+                truncate_and_sync_or_warn(&self.path, current_len);
             }
         }
         free_space.saturating_sub(full_len - current_len)
@@ -99,25 +99,25 @@ pub struct ReleaseTrial {
 
 impl ReleaseTrial {
     /// Releases a small part of the ballast in `directory`, unless less than `keep_bytes` would remain. Blocks the thread.
-    pub fn begin(directory: &Path, reserve: u64, keep_bytes: u64) -> Option<Self> {
+    pub fn release_part_of_ballast(directory: &Path, reserve: u64, keep_bytes: u64) -> Option<Self> {
         let path = directory.join(BALLAST_FILE);
-        let current_len = file_len(&path);
+        let current_len = file_len_or_zero(&path);
         let released_len = (target_len(reserve) / 32).max(MIN_TRIAL_LEN).min(current_len);
         let remaining_len = current_len - released_len;
         (remaining_len >= keep_bytes).then(|| {
-            shrink_file(&path, remaining_len);
+            truncate_and_sync_or_warn(&path, remaining_len);
             Self { path, remaining_len, released_len }
         })
     }
 
     /// Takes the space back, and returns whether at least half of it was still there. Unlike the free bytes, this also
     /// covers the blocks that ext4 reserves for root. Blocks the thread.
-    pub fn reclaim(self) -> bool {
+    pub fn try_regrow_ballast(self) -> bool {
         [self.released_len, self.released_len / 2].into_iter().any(|bytes| {
             let is_full = grow_file(&self.path, self.remaining_len + bytes, preallocate)
                 .is_err_and(|error| is_space_error(&error));
             if is_full {
-                shrink_file(&self.path, self.remaining_len);
+                truncate_and_sync_or_warn(&self.path, self.remaining_len);
             }
             !is_full
         })
@@ -138,7 +138,7 @@ fn is_space_error(error: &io::Error) -> bool {
 
 /// Returns the bytes that [`release_for_deletes`] can still free. Blocks the thread.
 pub fn releasable_for_deletes(directory: &Path, reserve: u64) -> u64 {
-    file_len(&directory.join(BALLAST_FILE)).saturating_sub(target_len(reserve) / 4)
+    file_len_or_zero(&directory.join(BALLAST_FILE)).saturating_sub(target_len(reserve) / 4)
 }
 
 /// Frees up to `bytes` of the ballast in `directory`, but not the part that opening needs. Blocks the thread.
@@ -147,13 +147,13 @@ pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
     let bytes = bytes.min(releasable_for_deletes(directory, reserve));
     if bytes > 0 {
         tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
-        shrink_file(&path, file_len(&path).saturating_sub(bytes));
+        truncate_and_sync_or_warn(&path, file_len_or_zero(&path).saturating_sub(bytes));
     }
 }
 
 /// Returns the bytes that [`release_if_short`] can free when the disk is opened: the whole ballast. Blocks the thread.
 pub fn releasable_for_opening(directory: &Path) -> u64 {
-    file_len(&directory.join(BALLAST_FILE))
+    file_len_or_zero(&directory.join(BALLAST_FILE))
 }
 
 /// Returns the free bytes with which a disk that has failed for lack of space is opened again.
@@ -161,12 +161,12 @@ pub fn space_to_reopen(reserve: u64) -> u64 {
     target_len(reserve) / 4
 }
 
-fn file_len(path: &Path) -> u64 {
+fn file_len_or_zero(path: &Path) -> u64 {
     fs::metadata(path).map_or(0, |file| file.len())
 }
 
 /// Truncates the file, and syncs it because some file systems free the blocks only then.
-fn shrink_file(path: &Path, len: u64) {
+fn truncate_and_sync_or_warn(path: &Path, len: u64) {
     let result = OpenOptions::new().write(true).open(path).and_then(|file| {
         file.set_len(len)?;
         durable::sync_data(&file)
@@ -188,7 +188,7 @@ pub fn release_if_short(directory: &Path, reserve: u64) -> io::Result<u64> {
         return Ok(before);
     }
     tracing::warn!(path = %path.display(), free = before, "disk is too full to open; deleting its ballast file");
-    shrink_file(&path, 0);
+    truncate_and_sync_or_warn(&path, 0);
     remove_or_warn(&path);
     free_bytes(directory)
 }
@@ -204,7 +204,7 @@ pub fn free_bytes(directory: &Path) -> io::Result<u64> {
 
 /// Whether files of `len` bytes can be created in `directory` now. Tries to allocate one, because a quota may be lower
 /// than the free space. Blocks the thread.
-pub fn can_allocate(directory: &Path, len: u64) -> bool {
+pub fn try_trial_allocation(directory: &Path, len: u64) -> bool {
     let Ok(space) = runtime::file_system_space(directory) else { return false };
     if space.free_bytes < len || space.free_inodes.is_some_and(|free| free < MIN_INODES) {
         return false;
@@ -312,10 +312,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         Ballast::new(path, RESERVE).resize_for_free_space(RESERVE + LEN);
-        assert!(ReleaseTrial::begin(path, RESERVE, LEN).is_none());
-        let trial = ReleaseTrial::begin(path, RESERVE, LEN / 4).unwrap();
+        assert!(ReleaseTrial::release_part_of_ballast(path, RESERVE, LEN).is_none());
+        let trial = ReleaseTrial::release_part_of_ballast(path, RESERVE, LEN / 4).unwrap();
         assert_eq!(releasable_for_opening(path), LEN - MIN_TRIAL_LEN);
-        assert!(trial.reclaim());
+        assert!(trial.try_regrow_ballast());
         assert_eq!(releasable_for_opening(path), LEN);
     }
 

@@ -1,6 +1,7 @@
 //! The released names of renamed methods and constants. No other code in the workspace uses them.
 
 use std::fmt::Display;
+use std::path::Path;
 use std::time::Duration;
 
 use zeroize::Zeroizing;
@@ -11,6 +12,7 @@ use crate::descriptors::DescriptorLimits;
 use crate::disk_share::{DiskCongested, DiskIo, DiskIoGuard, DiskScheduler};
 use crate::placement::FailureTolerance;
 use crate::queue::{FairSemaphore, SizeClass};
+use crate::reload::ReloadTimer;
 use crate::scrape::ScrapedGauges;
 use crate::text_file::{TextFile, TextFileError};
 use crate::types::{
@@ -91,9 +93,9 @@ impl ClusterMap {
         self.required_level()
     }
 
-    #[deprecated(note = "renamed to `copy_count`")]
+    #[deprecated(note = "renamed to `achievable_copy_count`")]
     pub fn copies(&self) -> usize {
-        self.copy_count()
+        self.achievable_copy_count()
     }
 
     #[deprecated(note = "renamed to `count_nodes_up_to_three`")]
@@ -130,6 +132,11 @@ impl ClusterSettings {
 }
 
 impl DataLayout {
+    #[deprecated(note = "renamed to `tables_for_new_pieces`")]
+    pub fn current_tables(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
+        self.tables_for_new_pieces()
+    }
+
     #[deprecated(note = "renamed to `required_level`")]
     pub fn level(&self) -> ClusterLevel {
         self.required_level()
@@ -147,9 +154,9 @@ impl DataLayout {
 }
 
 impl DescriptorLimits {
-    #[deprecated(note = "renamed to `divide`")]
+    #[deprecated(note = "renamed to `from_open_file_limit`")]
     pub fn plan(limit: usize, disks: usize, serves_s3: bool) -> Self {
-        Self::divide(limit, disks, serves_s3)
+        Self::from_open_file_limit(limit, disks, serves_s3)
     }
 
     #[deprecated(note = "renamed to `table_cache_options`")]
@@ -256,9 +263,9 @@ impl GroupEntry {
 }
 
 impl Incarnation {
-    #[deprecated(note = "renamed to `extend_history`")]
+    #[deprecated(note = "renamed to `history_with_new_incarnation`")]
     pub fn begin(history: &[Self], min_incarnation: u64) -> Vec<Self> {
-        Self::extend_history(history, min_incarnation)
+        Self::history_with_new_incarnation(history, min_incarnation)
     }
 
     #[deprecated(note = "renamed to `matches`")]
@@ -280,6 +287,11 @@ impl ManifestId {
 }
 
 impl PlacementRow {
+    #[deprecated(note = "renamed to `assigned_and_leaving_disks`")]
+    pub fn holders(&self) -> impl Iterator<Item = (DiskId, usize)> + '_ {
+        self.assigned_and_leaving_disks()
+    }
+
     #[deprecated(note = "renamed to `slot_of`")]
     pub fn position(&self, disk: DiskId) -> Option<usize> {
         self.slot_of(disk)
@@ -327,6 +339,11 @@ impl SpacePressure {
 }
 
 impl TextFile {
+    #[deprecated(note = "renamed to `read_bounded`")]
+    pub fn open(path: &Path, max_len: u64) -> Result<Self, TextFileError> {
+        Self::read_bounded(path, max_len)
+    }
+
     #[deprecated(note = "renamed to `require_private`")]
     pub fn private(self) -> Result<Self, TextFileError> {
         self.require_private()
@@ -344,8 +361,20 @@ impl TextFile {
 }
 
 impl UpgradeLevels {
+    #[deprecated(note = "renamed to `max_of_each`")]
+    pub fn merge(self, other: Self) -> Self {
+        self.max_of_each(other)
+    }
+
     #[deprecated(note = "renamed to `settled_at`")]
     pub const fn at(level: ClusterLevel) -> Self {
         Self::settled_at(level)
+    }
+}
+
+impl ReloadTimer {
+    #[deprecated(note = "renamed to `wait_for_poll_or_reload`")]
+    pub async fn wait(&mut self) -> bool {
+        self.wait_for_poll_or_reload().await
     }
 }

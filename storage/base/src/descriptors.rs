@@ -52,7 +52,7 @@ pub struct DescriptorLimits {
 
 impl DescriptorLimits {
     /// Divides `limit` descriptors. Disks get up to half, or up to three quarters if their minimum requires it.
-    pub fn divide(limit: usize, disks: usize, serves_s3: bool) -> Self {
+    pub fn from_open_file_limit(limit: usize, disks: usize, serves_s3: bool) -> Self {
         let available = limit.saturating_sub(FDS_PER_PROCESS);
         let per_disk = available / 2 / disks.max(1);
         let per_cache =
@@ -98,7 +98,7 @@ impl DescriptorLimits {
 
 /// Returns the installed budget, or else that of a process without a limit.
 pub fn installed_limits() -> DescriptorLimits {
-    INSTALLED_LIMITS.get().copied().unwrap_or_else(|| DescriptorLimits::divide(usize::MAX, 1, true))
+    INSTALLED_LIMITS.get().copied().unwrap_or_else(|| DescriptorLimits::from_open_file_limit(usize::MAX, 1, true))
 }
 
 /// Whether the process or the system had no descriptor left.
@@ -131,7 +131,7 @@ mod tests {
     proptest! {
         #[test]
         fn full_listeners_and_caches_stay_below_the_limit(limit in 0usize..20_000, disks in 0usize..40, serves_s3: bool) {
-            let limits = DescriptorLimits::divide(limit, disks, serves_s3);
+            let limits = DescriptorLimits::from_open_file_limit(limit, disks, serves_s3);
             let clients = limits.client_connections + limits.overflow_connections;
             let connections = clients + limits.internal_connections + 2 * limits.auxiliary_connections;
             let files = FDS_PER_PROCESS + disks * (FDS_PER_DISK + CACHES_PER_DISK * limits.per_cache);
@@ -142,10 +142,10 @@ mod tests {
 
     #[test]
     fn a_high_limit_lowers_nothing() {
-        let limits = DescriptorLimits::divide(65_536, 36, true);
+        let limits = DescriptorLimits::from_open_file_limit(65_536, 36, true);
         assert_eq!((limits.table_cache_options(), limits.internal_connections), ((256, 6), 4096));
         assert!(limits.client_connections > 20_000);
-        assert_eq!(DescriptorLimits::divide(65_536, 72, true).internal_connections, 7200);
+        assert_eq!(DescriptorLimits::from_open_file_limit(65_536, 72, true).internal_connections, 7200);
     }
 
     #[test]

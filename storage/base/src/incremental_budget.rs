@@ -48,13 +48,13 @@ impl<Owner: Ord + Copy> IncrementalBudget<Owner> {
     }
 
     /// Opens an empty claim that may grow to `max`. It can never grow if that exceeds an owner's share.
-    pub fn open_reservation(self: &Arc<Self>, owner: Owner, max: usize) -> IncrementalReservation<Owner> {
+    pub fn empty_reservation(self: &Arc<Self>, owner: Owner, max: usize) -> IncrementalReservation<Owner> {
         IncrementalReservation { budget: self.clone(), owner, held: 0, max }
     }
 
     /// Takes `units` at once, if they are free and within the owner's share.
     pub fn try_reserve(self: &Arc<Self>, owner: Owner, units: usize) -> Option<IncrementalReservation<Owner>> {
-        let mut reservation = self.open_reservation(owner, units);
+        let mut reservation = self.empty_reservation(owner, units);
         reservation.try_grow_to(units).then_some(reservation)
     }
 }
@@ -79,7 +79,7 @@ impl<Owner: Ord + Copy> IncrementalReservation<Owner> {
     }
 
     /// Waits until [`Self::try_grow_to`] succeeds. Cancel-safe.
-    pub async fn grow_to(&mut self, units: usize) {
+    pub async fn wait_to_grow_to(&mut self, units: usize) {
         let budget = self.budget.clone();
         loop {
             // Created before the attempt, so that no release is missed.
@@ -120,7 +120,7 @@ mod tests {
             steps in prop::collection::vec((0..20usize, 0..6usize), 0..100),
         ) {
             let budget = IncrementalBudget::with_owner_limit(16, 10);
-            let mut claims: Vec<_> = wanted.into_iter().map(|(owner, max)| budget.open_reservation(owner, max)).collect();
+            let mut claims: Vec<_> = wanted.into_iter().map(|(owner, max)| budget.empty_reservation(owner, max)).collect();
             for (index, units) in steps {
                 let _ = claims[index].try_grow_to(units);
             }

@@ -270,7 +270,7 @@ pub fn is_at_max_pressure() -> bool {
 
 /// Moves the pressure by one step according to the `resident_bytes` bytes of the process, and resizes the caches. Returns the
 /// pressure, from 0 to 1.
-pub fn update_pressure(resident_bytes: usize) -> f64 {
+pub fn step_pressure_and_resize_caches(resident_bytes: usize) -> f64 {
     let old = PRESSURE_STEPS.load(Relaxed);
     let new = BUDGET.get().map_or(0, |budget| next_pressure(old, resident_bytes, budget.total));
     if new != old {

@@ -40,7 +40,7 @@ impl DiskProbe {
     ///
     /// # Errors
     /// The write or read failed, or the data read back differs.
-    pub fn run(&self) -> io::Result<()> {
+    pub fn write_and_verify_if_due(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.last_run.is_some_and(|last| last.elapsed() < MIN_PROBE_INTERVAL) {
             return Ok(());
@@ -92,8 +92,8 @@ mod tests {
     fn the_probe_passes_on_a_working_disk_and_ignores_a_missing_directory() {
         let dir = tempfile::tempdir().unwrap();
         let probe = DiskProbe::new(dir.path());
-        probe.run().unwrap();
+        probe.write_and_verify_if_due().unwrap();
         assert_eq!(std::fs::metadata(dir.path().join(PROBE_FILE)).unwrap().len(), PROBE_LEN as u64);
-        DiskProbe::new(&dir.path().join("gone")).run().unwrap();
+        DiskProbe::new(&dir.path().join("gone")).write_and_verify_if_due().unwrap();
     }
 }

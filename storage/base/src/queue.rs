@@ -144,7 +144,7 @@ mod tests {
     const SETTLE_DELAY: Duration = Duration::from_millis(1);
 
     /// Returns the order in which waiters with these lengths get a single permit.
-    async fn grant_order(lengths: &[usize]) -> Vec<usize> {
+    async fn observe_grant_order(lengths: &[usize]) -> Vec<usize> {
         let permits = FairSemaphore::new(1);
         let order = Arc::new(Mutex::new(Vec::new()));
         let held = permits.try_acquire(1).unwrap();
@@ -167,9 +167,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn small_and_large_waiters_alternate_in_turns_of_equal_bytes() {
-        let order = grant_order(&[vec![BYTES_PER_TURN; 30], vec![MIB]].concat()).await;
+        let order = observe_grant_order(&[vec![BYTES_PER_TURN; 30], vec![MIB]].concat()).await;
         assert_eq!(order.iter().position(|len| *len == MIB), Some(1));
-        let order = grant_order(&[vec![MIB; 30], vec![BYTES_PER_TURN; 2]].concat()).await;
+        let order = observe_grant_order(&[vec![MIB; 30], vec![BYTES_PER_TURN; 2]].concat()).await;
         assert_eq!(order, [&[MIB; 8][..], &[BYTES_PER_TURN], &[MIB; 8], &[BYTES_PER_TURN], &[MIB; 14]].concat());
     }
 
@@ -194,7 +194,7 @@ mod tests {
         let lengths = [vec![1; 300], vec![BYTES_PER_TURN; 2]].concat();
         let mut jobs = FairJobQueue::new();
         lengths.iter().for_each(|len| jobs.push(*len, *len));
-        for order in [grant_order(&lengths).await, std::iter::from_fn(|| jobs.pop()).collect()] {
+        for order in [observe_grant_order(&lengths).await, std::iter::from_fn(|| jobs.pop()).collect()] {
             let mut runs = order.split(|len| *len == BYTES_PER_TURN).take(2);
             assert!(runs.all(|tiny| tiny.len() <= 128), "{order:?}");
         }

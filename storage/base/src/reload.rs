@@ -24,7 +24,7 @@ impl ReloadTimer {
     }
 
     /// Waits until the next poll is due. Returns whether a reload was requested.
-    pub async fn wait(&mut self) -> bool {
+    pub async fn wait_for_poll_or_reload(&mut self) -> bool {
         tokio::time::timeout(self.interval, self.requests.changed()).await.is_ok()
     }
 }

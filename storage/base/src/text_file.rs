@@ -66,7 +66,7 @@ impl TextFile {
     ///
     /// # Errors
     /// The file cannot be read, or has more than `max_len` bytes.
-    pub fn open(path: &Path, max_len: u64) -> Result<Self, TextFileError> {
+    pub fn read_bounded(path: &Path, max_len: u64) -> Result<Self, TextFileError> {
         let to_error = |problem| TextFileError { path: path.to_owned(), problem };
         let read = || {
             let file = File::open(path)?;
@@ -139,17 +139,17 @@ impl TextFile {
 /// Reads and decodes a file of up to [`MAX_TEXT_FILE_LEN`] bytes. Blocks the thread.
 ///
 /// # Errors
-/// As [`TextFile::open`] and [`decode`].
+/// As [`TextFile::read_bounded`] and [`decode`].
 pub fn read(path: &Path) -> Result<Zeroizing<String>, TextFileError> {
-    TextFile::open(path, MAX_TEXT_FILE_LEN)?.decode_text()
+    TextFile::read_bounded(path, MAX_TEXT_FILE_LEN)?.decode_text()
 }
 
 /// Reads and decodes a PEM file of up to [`MAX_TEXT_FILE_LEN`] bytes. Blocks the thread.
 ///
 /// # Errors
-/// As [`TextFile::open`] and [`TextFile::decode_pem`].
+/// As [`TextFile::read_bounded`] and [`TextFile::decode_pem`].
 pub fn read_pem(path: &Path) -> Result<Zeroizing<String>, TextFileError> {
-    TextFile::open(path, MAX_TEXT_FILE_LEN)?.decode_pem()
+    TextFile::read_bounded(path, MAX_TEXT_FILE_LEN)?.decode_pem()
 }
 
 /// Decodes UTF-8 or UTF-16 into text with `\n` line endings, no BOM and no trailing blanks. Line numbers are preserved.
@@ -297,7 +297,7 @@ mod tests {
         let path = directory.path().join("file");
         assert!(read(&path).unwrap_err().is_not_found());
         std::fs::write(&path, b"\xff").unwrap();
-        let errors = [read(&path).err(), read(directory.path()).err(), TextFile::open(&path, 0).err()];
+        let errors = [read(&path).err(), read(directory.path()).err(), TextFile::read_bounded(&path, 0).err()];
         assert!(errors.into_iter().all(|error| !error.unwrap().is_not_found()));
     }
 

@@ -52,7 +52,7 @@ impl<'a> IndexBatch<'a> {
     }
 
     /// The chunk's entry, with the changes made so far.
-    pub fn lookup(&self, id: &ChunkId) -> Result<Option<ChunkIndexEntry>, ChunkError> {
+    pub fn current_entry(&self, id: &ChunkId) -> Result<Option<ChunkIndexEntry>, ChunkError> {
         match self.changed_entries.get(id) {
             Some(entry) => Ok(entry.clone()),
             None => self.index.get(id),
@@ -63,7 +63,7 @@ impl<'a> IndexBatch<'a> {
     /// punching.
     pub fn insert(&mut self, id: ChunkId, previous: Option<&ChunkIndexEntry>, entry: ChunkIndexEntry) {
         if let Some(previous) = previous {
-            self.release_record(&id, previous);
+            self.uncount_and_queue_hole_punch(&id, previous);
         }
         let live = self.live_totals_mut(entry.location.segment);
         live.chunks += 1;
@@ -73,11 +73,11 @@ impl<'a> IndexBatch<'a> {
             *end = (*end).max(entry.location.offset + record_header_len(entry.len) as u64 + u64::from(entry.len));
         }
         self.update(id, entry);
-        self.add_work(Worklist::New, id);
+        self.add_to_worklist(Worklist::New, id);
     }
 
     /// Puts a piece on a worklist, if the index keeps worklists.
-    pub fn add_work(&mut self, list: Worklist, id: ChunkId) {
+    pub fn add_to_worklist(&mut self, list: Worklist, id: ChunkId) {
         if self.index.has_worklists() {
             self.changes.set_work_item(list, &id, Some(rand::random()));
             self.added_work.insert((list, id));
@@ -85,7 +85,7 @@ impl<'a> IndexBatch<'a> {
     }
 
     /// Removes an item from its worklist, unless its piece was added again after the item was read.
-    pub fn finish_work(&mut self, item: &WorklistItem) -> Result<(), ChunkError> {
+    pub fn remove_work_unless_readded(&mut self, item: &WorklistItem) -> Result<(), ChunkError> {
         let is_unchanged = self.index.work_stamp(item.list, &item.id)? == Some(item.stamp);
         if is_unchanged && !self.added_work.contains(&(item.list, item.id)) {
             self.changes.set_work_item(item.list, &item.id, None);
@@ -101,7 +101,7 @@ impl<'a> IndexBatch<'a> {
 
     /// Removes a chunk from the index, and queues its segment record for hole punching.
     pub fn remove(&mut self, id: ChunkId, entry: &ChunkIndexEntry) {
-        self.release_record(&id, entry);
+        self.uncount_and_queue_hole_punch(&id, entry);
         self.changes.remove(&id);
         if self.index.has_worklists() {
             Worklist::ALL.into_iter().for_each(|list| self.changes.set_work_item(list, &id, None));
@@ -111,11 +111,11 @@ impl<'a> IndexBatch<'a> {
 
     /// Queues a segment record that no index entry points to for hole punching, which reclaims its disk space.
     pub fn queue_hole_punch(&mut self, id: &ChunkId, location: RecordLocation, len: u32) {
-        self.changes.add_freed(location, len, id);
+        self.changes.queue_hole_punch(location, len, id);
         self.frees_space = true;
     }
 
-    fn release_record(&mut self, id: &ChunkId, entry: &ChunkIndexEntry) {
+    fn uncount_and_queue_hole_punch(&mut self, id: &ChunkId, entry: &ChunkIndexEntry) {
         self.released.push((*id, entry.location));
         let live = self.live_totals_mut(entry.location.segment);
         live.chunks = live.chunks.saturating_sub(1);

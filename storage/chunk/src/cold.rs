@@ -80,7 +80,7 @@ impl ColdReader {
     /// Reads `len` bytes at `offset`, in pieces of [`BUFFER_LEN`] bytes. `cached` is a buffered handle to the same file.
     /// Returns `None` if the caller should read through `cached` instead, because the range was read recently, or
     /// direct I/O failed.
-    pub fn read(&self, cached: &File, offset: u64, len: usize) -> Option<Vec<Bytes>> {
+    pub fn try_read_direct_if_cold(&self, cached: &File, offset: u64, len: usize) -> Option<Vec<Bytes>> {
         if self.has_failed.load(Ordering::Relaxed) {
             return None;
         }

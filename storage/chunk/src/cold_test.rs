@@ -133,11 +133,11 @@ fn direct_reads_stop_after_one_failure() {
     let file = File::open(&path).unwrap();
     let read = |_| {
         evict(&file);
-        reader.read(&file, 0, 2 * BUFFER_LEN).is_some()
+        reader.try_read_direct_if_cold(&file, 0, 2 * BUFFER_LEN).is_some()
     };
     assert!(until_deadline().any(read));
     // No file system takes this offset.
-    assert!(reader.read(&file, 1 << 63, 2 * BUFFER_LEN).is_none());
+    assert!(reader.try_read_direct_if_cold(&file, 1 << 63, 2 * BUFFER_LEN).is_none());
     assert!(!(0..TRIES).any(read));
 }
 

@@ -174,7 +174,7 @@ fn apply_op(
         }
         CommitOp::Touch { ids, at, responder } => {
             let now = shared.now_ms();
-            let touch = |id: ChunkId| match batch.lookup(&id)? {
+            let touch = |id: ChunkId| match batch.current_entry(&id)? {
                 Some(entry) if at.is_none_or(|at| at == entry.location) => {
                     // A damaged copy is kept for its good blocks, but nobody may rely on it.
                     let is_good = shared.segments.known_damage(&id, &entry).is_none();
@@ -189,7 +189,7 @@ fn apply_op(
         CommitOp::MarkGarbage { ids, responder } => {
             let now = shared.now_ms();
             let mark = |id: ChunkId| {
-                let Some(mut entry) = batch.lookup(&id)? else { return Ok(false) };
+                let Some(mut entry) = batch.current_entry(&id)? else { return Ok(false) };
                 if entry.marked_ms.is_none() {
                     entry.marked_ms = Some(now);
                     batch.update(id, entry);
@@ -201,13 +201,14 @@ fn apply_op(
         CommitOp::Sweep { id, grace_ms, responder } => {
             let now = shared.now_ms();
             let marked_for = |entry: &ChunkIndexEntry| entry.marked_ms.and_then(|since| now.checked_sub(since));
-            let entry =
-                batch.lookup(&id)?.filter(|entry| marked_for(entry).is_some_and(|marked_for| marked_for >= grace_ms));
+            let entry = batch
+                .current_entry(&id)?
+                .filter(|entry| marked_for(entry).is_some_and(|marked_for| marked_for >= grace_ms));
             Ok(PendingReply::Flag(responder, remove_entry(batch, id, entry)))
         }
         CommitOp::DeleteUntouched { pieces, responder } => {
             let delete = |(id, touched_ms): (ChunkId, UnixMillis)| {
-                let entry = batch.lookup(&id)?.filter(|entry| entry.touched_ms == touched_ms);
+                let entry = batch.current_entry(&id)?.filter(|entry| entry.touched_ms == touched_ms);
                 Ok(remove_entry(batch, id, entry))
             };
             Ok(PendingReply::Flags(responder, pieces.into_iter().map(delete).collect::<Result<_, ChunkError>>()?))
@@ -222,16 +223,16 @@ fn apply_op(
         }
         CommitOp::DeleteCandidates { ids, responder } => {
             let delete = |id: ChunkId| {
-                let entry = if candidates.remove(&id) { batch.lookup(&id)? } else { None };
+                let entry = if candidates.remove(&id) { batch.current_entry(&id)? } else { None };
                 Ok(remove_entry(batch, id, entry))
             };
             Ok(PendingReply::Flags(responder, ids.into_iter().map(delete).collect::<Result<_, ChunkError>>()?))
         }
         CommitOp::UpdateWorklists { finished, added, responder } => {
-            finished.iter().try_for_each(|item| batch.finish_work(item))?;
+            finished.iter().try_for_each(|item| batch.remove_work_unless_readded(item))?;
             for (list, id) in added {
-                if batch.lookup(&id)?.is_some() {
-                    batch.add_work(list, id);
+                if batch.current_entry(&id)?.is_some() {
+                    batch.add_to_worklist(list, id);
                     // A garbage hint is not repeated. Other additions replace items, which a crash restores with them.
                     batch.needs_sync |= list == Worklist::Garbage && finished.is_empty();
                 }
@@ -239,7 +240,7 @@ fn apply_op(
             Ok(PendingReply::Flag(responder, true))
         }
         CommitOp::MarkCorrupt { id, at, bad_blocks, checksums, responder } => {
-            let Some(entry) = batch.lookup(&id)?.filter(|entry| entry.location == at) else {
+            let Some(entry) = batch.current_entry(&id)?.filter(|entry| entry.location == at) else {
                 return Ok(PendingReply::Flag(responder, false));
             };
             if let Some(checksums) = checksums {
@@ -268,7 +269,7 @@ fn index_record(
     entry: ChunkIndexEntry,
     replaces: Option<RecordLocation>,
 ) -> Result<(), ChunkError> {
-    match batch.lookup(&id)? {
+    match batch.current_entry(&id)? {
         Some(existing) if Some(existing.location) != replaces => {
             batch.queue_hole_punch(&id, entry.location, entry.len);
             let later = existing.touched_ms.max(entry.touched_ms);

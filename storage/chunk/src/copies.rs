@@ -71,7 +71,7 @@ impl CopyReader {
     pub fn verify(&self, id: &ChunkId) -> Result<(RecordLocation, VerifiedCopy), DiskError> {
         let verify = |entry: &ChunkIndexEntry| {
             // Check the file first: one that was deleted but is still open reads correctly until the next restart.
-            self.check_segment(id, entry)?;
+            self.require_segment_holds_copy(id, entry)?;
             self.read_with_retry(id, entry, 0, |segments| read::verify_copy(segments, id, entry))
         };
         let (at, verified) = self.read_current_copy(id, |entry| Ok(verify(entry)))?;
@@ -97,7 +97,7 @@ impl CopyReader {
     }
 
     /// Fails if the copy's segment was deleted, or ends before the copy does.
-    fn check_segment(&self, id: &ChunkId, entry: &ChunkIndexEntry) -> Result<(), CopyReadError> {
+    fn require_segment_holds_copy(&self, id: &ChunkId, entry: &ChunkIndexEntry) -> Result<(), CopyReadError> {
         maintenance::check_segment_file(&self.shared, entry.location.segment);
         match self.shared.segments.known_damage(id, entry) {
             Some(damage) if damage.is_gone(entry.len) => Err(CopyReadError::Missing),
@@ -144,8 +144,8 @@ impl CopyReader {
             Ok(_) => return Err(CopyReadError::Gone),
             Err(error) => return Err(CopyReadError::Unreadable(error.to_string())),
         }
-        self.check_segment(id, entry)?;
-        if segments.corrupt.get(id, entry.location).is_some_and(|known_bad| known_bad & blocks != 0) {
+        self.require_segment_holds_copy(id, entry)?;
+        if segments.corrupt.bad_blocks(id, entry.location).is_some_and(|known_bad| known_bad & blocks != 0) {
             return Err(CopyReadError::Corrupt);
         }
         let exists = match read(segments) {

@@ -173,7 +173,7 @@ impl CrashHarness {
             Step::Wait => drop(self.clock.fetch_add(GRACE_MS * 2 / 3, Ordering::Relaxed)),
             Step::ReclaimSpace => maintenance::reclaim_space(&self.store().shared).unwrap(),
             Step::Checkpoint => {
-                maintenance::write_checkpoint(&self.store().shared, &mut RecordLocation::default()).unwrap()
+                maintenance::write_checkpoint_if_advanced(&self.store().shared, &mut RecordLocation::default()).unwrap()
             }
             Step::PutAndCrash(keys, after, loss) => {
                 self.disk.crash_after(after);
@@ -262,7 +262,7 @@ impl CrashHarness {
 
     async fn sweep_marked(&mut self, key: u8) {
         let now = self.now();
-        let dropped = self.store().sweep_marked(chunk_id(key), GRACE_MS).await.unwrap();
+        let dropped = self.store().delete_if_marked_past_grace(chunk_id(key), GRACE_MS).await.unwrap();
         let expected = self.expected_mut(key);
         match expected.mark {
             GarbageMark::No => assert!(!dropped, "key {key} was not condemned"),
@@ -321,7 +321,7 @@ impl CrashHarness {
     async fn check_all_space_is_freed(mut self) {
         self.check_all().await;
         // A crash may lose the note that a spoiled record was replaced. It is then kept until a start can read it.
-        let is_unread = |segment: &u64| self.store().shared.index.unread_offset(*segment).unwrap().is_some();
+        let is_unread = |segment: &u64| self.store().shared.index.failed_replay_offset(*segment).unwrap().is_some();
         if self.disk.list().unwrap().iter().any(is_unread) {
             self.disk.clear_read_errors();
             self.apply_step(Step::Reopen).await;
@@ -329,7 +329,7 @@ impl CrashHarness {
         for (id, _) in self.store().list(None, 1000).unwrap() {
             self.store().mark_garbage(vec![id]).await.unwrap();
             self.clock.fetch_add(GRACE_MS, Ordering::Relaxed);
-            assert!(self.store().sweep_marked(id, GRACE_MS).await.unwrap());
+            assert!(self.store().delete_if_marked_past_grace(id, GRACE_MS).await.unwrap());
         }
         self.store().close().await.unwrap();
         self.open();

@@ -76,7 +76,7 @@ impl CorruptCopies {
     }
 
     /// The bad blocks of the copy at `at`, if it is known to be corrupt.
-    pub fn get(&self, id: &ChunkId, at: RecordLocation) -> Option<u128> {
+    pub fn bad_blocks(&self, id: &ChunkId, at: RecordLocation) -> Option<u128> {
         self.0.lock().get(id).filter(|(known_location, _)| *known_location == at).map(|(_, bad_blocks)| *bad_blocks)
     }
 

@@ -113,7 +113,7 @@ async fn a_corrupt_copy_serves_its_good_blocks_and_does_not_count_until_it_is_re
 
     fixture.store.mark_garbage(vec![id]).await.unwrap();
     assert_eq!(fixture.store.touch(vec![id, chunk(1).0]).await.unwrap(), [false, true]);
-    assert!(!fixture.store.sweep_marked(id, 0).await.unwrap(), "the touch keeps it");
+    assert!(!fixture.store.delete_if_marked_past_grace(id, 0).await.unwrap(), "the touch keeps it");
     assert_eq!(fixture.store.corrupt_copies(9), (1, vec![id]));
 
     fixture.put(0).await;
@@ -251,7 +251,7 @@ async fn without_holes_only_removed_segments_count_as_freed() {
     fixture.store.shared.maintenance.signal_stop();
     for (seed, freed) in [(0, 0), (1, segment_len)] {
         fixture.store.mark_garbage(vec![chunk(seed).0]).await.unwrap();
-        assert!(fixture.store.sweep_marked(chunk(seed).0, 0).await.unwrap());
+        assert!(fixture.store.delete_if_marked_past_grace(chunk(seed).0, 0).await.unwrap());
         maintenance::reclaim_space(&fixture.store.shared).unwrap();
         assert_eq!((fixture.store.can_punch_holes(), fixture.store.removed_bytes()), (false, freed));
     }

@@ -10,6 +10,21 @@ use cairn_storage_base::types::ChunkId;
 use crate::{ChunkStore, DiskOrderCursor, DiskOrderStep, LostSegments, Worklist, WorklistItem};
 
 impl ChunkStore {
+    #[deprecated(note = "renamed to `add_deletion_candidates`")]
+    pub async fn add_candidates(&self, added: Vec<ChunkId>) -> Result<(), DiskError> {
+        self.add_deletion_candidates(added).await
+    }
+
+    #[deprecated(note = "renamed to `withdraw_deletion_candidates`")]
+    pub async fn withdraw_candidates(&self, removed: Option<Vec<ChunkId>>) -> Result<(), DiskError> {
+        self.withdraw_deletion_candidates(removed).await
+    }
+
+    #[deprecated(note = "renamed to `delete_if_still_candidates`")]
+    pub async fn delete_candidates(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
+        self.delete_if_still_candidates(ids).await
+    }
+
     #[deprecated(note = "renamed to `disk_order_cursor`")]
     pub fn disk_cursor(&self) -> DiskOrderCursor {
         self.disk_order_cursor()
@@ -30,9 +45,9 @@ impl ChunkStore {
         self.mark_garbage(ids).await
     }
 
-    #[deprecated(note = "renamed to `sweep_marked`")]
+    #[deprecated(note = "renamed to `delete_if_marked_past_grace`")]
     pub async fn drop_condemned(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
-        self.sweep_marked(id, grace_ms).await
+        self.delete_if_marked_past_grace(id, grace_ms).await
     }
 
     #[deprecated(note = "renamed to `can_punch_holes`")]

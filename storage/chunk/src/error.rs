@@ -39,7 +39,7 @@ impl ChunkError {
     }
 
     /// Returns a function that adds the context `context` to an I/O error.
-    pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io_mapper(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let context = context.into();
         move |source| Self::Io { what: context, source }
     }

@@ -56,7 +56,7 @@ pub trait SegmentFile: Send + Sync + 'static {
     fn read_cached(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<()> {
         Err(io::ErrorKind::WouldBlock.into())
     }
-    /// Reads a long range with [`ColdReader::read`]. `None` means that the caller should use [`SegmentFile::read_at`].
+    /// Reads a long range with [`ColdReader::try_read_direct_if_cold`]. `None` means that the caller should use [`SegmentFile::read_at`].
     fn read_cold(&self, _offset: u64, _len: usize) -> Option<Vec<Bytes>> {
         None
     }
@@ -221,7 +221,7 @@ impl SegmentFile for RealSegmentFile {
     }
 
     fn read_cold(&self, offset: u64, len: usize) -> Option<Vec<Bytes>> {
-        self.cold_reader.as_ref()?.read(&self.file, offset, len)
+        self.cold_reader.as_ref()?.try_read_direct_if_cold(&self.file, offset, len)
     }
 
     fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {

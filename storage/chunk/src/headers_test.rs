@@ -129,7 +129,7 @@ async fn a_listing_keeps_the_written_order_across_deletes_writes_and_a_restart()
     let mut cursor = store.disk_order_cursor();
     assert_eq!(list_in_disk_order(&store, &mut cursor, 4), [0, 1, 2, 3]);
     store.mark_garbage(vec![chunk_id(4)]).await.unwrap();
-    assert!(store.sweep_marked(chunk_id(4), 0).await.unwrap());
+    assert!(store.delete_if_marked_past_grace(chunk_id(4), 0).await.unwrap());
     maintenance::reclaim_space(&store.shared).unwrap();
     close(store).await;
     let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
@@ -199,7 +199,7 @@ async fn reclaiming_space_yields_to_upkeep_and_to_a_shutdown_after_each_segment(
     store.shared.maintenance.signal_stop();
     store.mark_garbage((0..CHUNKS).map(chunk_id).collect()).await.unwrap();
     for number in 0..CHUNKS {
-        assert!(store.sweep_marked(chunk_id(number), 0).await.unwrap());
+        assert!(store.delete_if_marked_past_grace(chunk_id(number), 0).await.unwrap());
     }
     let mut turns = 0;
     maintenance::reclaim_space_with(&store.shared, &mut || turns += 1).unwrap();

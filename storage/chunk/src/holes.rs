@@ -25,7 +25,7 @@ pub fn can_punch_holes(directory: &Path) -> Option<bool> {
 fn probe_with(directory: &Path, punch_all: fn(&File) -> io::Result<()>) -> Option<bool> {
     let path = directory.join(TRIAL_FILE);
     let attempt = || {
-        let result = run_trial(&path, punch_all);
+        let result = try_punching_trial_file(&path, punch_all);
         // The next trial overwrites a file that is left behind.
         let _ = fs::remove_file(&path);
         result.map_or_else(|error| (error.kind() == io::ErrorKind::Unsupported).then_some(false), Some)
@@ -34,7 +34,7 @@ fn probe_with(directory: &Path, punch_all: fn(&File) -> io::Result<()>) -> Optio
     Some(attempt()? || attempt()?)
 }
 
-fn run_trial(path: &Path, punch_all: fn(&File) -> io::Result<()>) -> io::Result<bool> {
+fn try_punching_trial_file(path: &Path, punch_all: fn(&File) -> io::Result<()>) -> io::Result<bool> {
     let file = OpenOptions::new()
         .read(true)
         .write(true)

@@ -104,6 +104,6 @@ async fn a_repeated_read_detects_damage_and_deletion() {
 
     store.get(id, LEN - 10..LEN).await.unwrap();
     store.mark_garbage(vec![id]).await.unwrap();
-    assert!(store.sweep_marked(id, 0).await.unwrap());
+    assert!(store.delete_if_marked_past_grace(id, 0).await.unwrap());
     assert!(matches!(store.get(id, LEN - 10..LEN).await, Err(DiskError::NotFound)));
 }

@@ -45,7 +45,7 @@ pub fn run(shared: &ChunkStoreState, mut unprobed_dir: Option<PathBuf>) {
             unprobed_dir
                 .take_if(|root| shared.free_space.bytes_above_reserve() > 0 && probe_hole_punching(shared, root));
             next_check = check_segment_files(shared, next_check, SEGMENT_CHECKS_PER_INTERVAL);
-            if let Err(error) = write_checkpoint(shared, &mut checkpoint) {
+            if let Err(error) = write_checkpoint_if_advanced(shared, &mut checkpoint) {
                 shared.mark_index_failed("failed to checkpoint the chunk index", error.database_error_kind(), &error);
             }
         }
@@ -106,7 +106,7 @@ pub fn check_segment_file(shared: &ChunkStoreState, number: u64) {
 }
 
 /// Writes a checkpoint (where crash recovery starts) if more chunks were indexed since the checkpoint `last`.
-pub fn write_checkpoint(shared: &ChunkStoreState, last: &mut RecordLocation) -> Result<(), ChunkError> {
+pub fn write_checkpoint_if_advanced(shared: &ChunkStoreState, last: &mut RecordLocation) -> Result<(), ChunkError> {
     let position = *shared.committed.lock();
     if position != *last {
         shared.index.set_checkpoint(position)?;
@@ -158,7 +158,7 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
     }
     let mut from = RecordLocation::default();
     loop {
-        let freed = shared.index.list_freed(from, PUNCH_BATCH_LEN)?;
+        let freed = shared.index.list_awaiting_hole_punch(from, PUNCH_BATCH_LEN)?;
         let Some(last) = freed.last() else { return Ok(()) };
         from = RecordLocation { segment: last.location.segment, offset: last.location.offset + 1 };
         let mut changes = IndexChanges::default();
@@ -170,12 +170,12 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
                 ReclaimOutcome::NothingToDo => {}
                 ReclaimOutcome::Failed => continue,
             }
-            changes.remove_freed(freed.location);
+            changes.dequeue_hole_punch(freed.location);
         }
         // Sync the holes first: a crash that undid a hole after its entry was deleted would leak the space.
         for segment in punched {
             supervisor::mark_thread_busy();
-            sync_holes(shared, segment)?;
+            sync_segment_or_fail_disk(shared, segment)?;
         }
         // Not synced: entries that a crash restores are simply punched again.
         shared.index.write(changes, false)?;
@@ -186,16 +186,18 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
 }
 
 /// Fsyncs a segment to make its punched holes durable. An fsync error marks the disk as failed.
-pub fn sync_holes(shared: &ChunkStoreState, segment: u64) -> Result<(), ChunkError> {
+pub fn sync_segment_or_fail_disk(shared: &ChunkStoreState, segment: u64) -> Result<(), ChunkError> {
     // Use a new handle: each handle reports a write error once, and the committer's handle must still see it.
     let synced = shared.segments.dir().open(segment).and_then(|file| file.sync());
     match synced {
         // The whole segment is gone already.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) if descriptors::is_fd_exhaustion(&error) => Err(ChunkError::io("failed to open a segment")(error)),
+        Err(error) if descriptors::is_fd_exhaustion(&error) => {
+            Err(ChunkError::io_mapper("failed to open a segment")(error))
+        }
         Err(error) => {
             shared.mark_failed("failed to fsync a segment", &error);
-            Err(ChunkError::io("failed to fsync a segment")(error))
+            Err(ChunkError::io_mapper("failed to fsync a segment")(error))
         }
         Ok(()) => Ok(()),
     }
@@ -240,9 +242,9 @@ fn remove_segment_if_unused(shared: &ChunkStoreState, number: u64) -> Result<(),
     let file = match shared.segments.open_file(number) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return unregister_segment(shared, number),
-        Err(error) => return Err(ChunkError::io("failed to open an empty segment")(error)),
+        Err(error) => return Err(ChunkError::io_mapper("failed to open an empty segment")(error)),
     };
-    if !is_unused(shared, number, &*file)? {
+    if !scan_confirms_unused(shared, number, &*file)? {
         return Ok(());
     }
     match shared.segments.dir().remove(number) {
@@ -253,7 +255,7 @@ fn remove_segment_if_unused(shared: &ChunkStoreState, number: u64) -> Result<(),
             }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(ChunkError::io("failed to remove an empty segment")(error)),
+        Err(error) => return Err(ChunkError::io_mapper("failed to remove an empty segment")(error)),
     }
     unregister_segment(shared, number)
 }
@@ -268,15 +270,16 @@ fn unregister_segment(shared: &ChunkStoreState, number: u64) -> Result<(), Chunk
 
 /// Scans the segment to confirm that none of its records is indexed, which is cheap once all are punched out. A segment
 /// with a damaged header, or with records that recovery failed to read, counts as used while it holds any data.
-fn is_unused(shared: &ChunkStoreState, number: u64, file: &dyn SegmentFile) -> Result<bool, ChunkError> {
-    let data = file.next_data(FIRST_RECORD_OFFSET).map_err(ChunkError::io("failed to seek to data in a segment"))?;
+fn scan_confirms_unused(shared: &ChunkStoreState, number: u64, file: &dyn SegmentFile) -> Result<bool, ChunkError> {
+    let data =
+        file.next_data(FIRST_RECORD_OFFSET).map_err(ChunkError::io_mapper("failed to seek to data in a segment"))?;
     if data.is_none() {
         return Ok(true);
     }
-    if shared.index.unread_offset(number)?.is_some() {
+    if shared.index.failed_replay_offset(number)?.is_some() {
         return Ok(false);
     }
-    let header = read_segment_header(file).map_err(ChunkError::io("failed to read a segment header"))?;
+    let header = read_segment_header(file).map_err(ChunkError::io_mapper("failed to read a segment header"))?;
     let Some(header) = header else { return Ok(false) };
     let mut is_used = false;
     let is_fully_read = scan_records(file, &header.salt, FIRST_RECORD_OFFSET, |offset, record| {

@@ -167,7 +167,7 @@ pub fn verify_copy(segments: &SegmentTable, id: &ChunkId, entry: &ChunkIndexEntr
     }
     if segment.is_none() {
         // Stop appending to this segment: the replacement record must go to one with a valid header.
-        segments.retire(entry.location.segment);
+        segments.stop_appending_to(entry.location.segment);
     }
     match header {
         Some(header) if header.id == *id && header.len == entry.len && header.checksums == entry.checksums => {

@@ -54,13 +54,13 @@ pub fn rebuild_index_at(disk: &Path, index: &Path, options: ChunkStoreOptions) -
     let store = ChunkStoreDir::lock_or_create(disk)?;
     require_parent_dir(index)?;
     discard_partial_index(index)?;
-    replace_index(&store, index, &store.open_segments(&options), &options)
+    rebuild_and_replace_index(&store, index, &store.open_segments(&options), &options)
 }
 
 /// Fails if the directory that holds `index` is missing. RocksDB would create it, and so hide an unmounted device.
 pub fn require_parent_dir(index: &Path) -> Result<(), ChunkError> {
     let parent = index.parent().unwrap_or(index);
-    parent.metadata().map(drop).map_err(ChunkError::io(format!("failed to access {}", parent.display())))
+    parent.metadata().map(drop).map_err(ChunkError::io_mapper(format!("failed to access {}", parent.display())))
 }
 
 /// Removes the partial index of an interrupted rebuild, which any use of the store would make stale.
@@ -74,13 +74,13 @@ pub fn discard_partial_index(index: &Path) -> Result<(), ChunkError> {
 fn remove_resume_marker(partial: &Path) -> Result<(), ChunkError> {
     match std::fs::remove_file(partial.join(RESUME_MARKER_FILE)).and_then(|()| durable::sync_dir(partial)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.map_err(ChunkError::io(format!("failed to remove a file in {}", partial.display()))),
+        result => result.map_err(ChunkError::io_mapper(format!("failed to remove a file in {}", partial.display()))),
     }
 }
 
 /// Builds a new index, and puts it in the place of the one at `path`, if any. The report of a resumed rebuild covers
 /// only the remaining segments.
-pub fn replace_index(
+pub fn rebuild_and_replace_index(
     store: &ChunkStoreDir,
     path: &Path,
     segments: &SegmentTable,
@@ -89,7 +89,7 @@ pub fn replace_index(
     let old = path.with_extension("old");
     let new = path.with_extension("new");
     remove_dir_if_exists(&old)?;
-    let mut numbers = segments.dir().list().map_err(ChunkError::io("failed to list the segment directory"))?;
+    let mut numbers = segments.dir().list().map_err(ChunkError::io_mapper("failed to list the segment directory"))?;
     numbers.sort_unstable();
     let marker: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
     if !std::fs::read(new.join(RESUME_MARKER_FILE)).is_ok_and(|saved| saved == marker) {
@@ -101,7 +101,7 @@ pub fn replace_index(
     let build_result = ChunkIndex::open(&new, options).and_then(|index| {
         if !path.exists() {
             durable::write_atomic(&new.join(RESUME_MARKER_FILE), &marker, durable::PRIVATE_MODE)
-                .map_err(ChunkError::io(format!("failed to create a file in {}", new.display())))?;
+                .map_err(ChunkError::io_mapper(format!("failed to create a file in {}", new.display())))?;
         }
         let report = replay_segments(&index, segments, options, payload_check)?.0;
         index.flush().map(|()| report)
@@ -111,8 +111,9 @@ pub fn replace_index(
         remove_resume_marker(&new)?;
     }
     let report = build_result?;
-    let swap =
-        |from: &Path, to: &Path| durable::rename(from, to).map_err(ChunkError::io("failed to swap in the index"));
+    let swap = |from: &Path, to: &Path| {
+        durable::rename(from, to).map_err(ChunkError::io_mapper("failed to swap in the index"))
+    };
     if path.exists() {
         // A crash after this rename leaves no index; the next start then rebuilds it from the segments.
         swap(path, &old)?;
@@ -125,7 +126,7 @@ pub fn replace_index(
 fn remove_dir_if_exists(path: &Path) -> Result<(), ChunkError> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(ChunkError::io(format!("failed to remove {}", path.display()))(error))
+            Err(ChunkError::io_mapper(format!("failed to remove {}", path.display()))(error))
         }
         _ => Ok(()),
     }

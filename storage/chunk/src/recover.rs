@@ -71,9 +71,9 @@ impl ChunkStoreDir {
         let format_version = match std::fs::read_to_string(&format) {
             Ok(text) => Some(parse_format(&root, &text)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(ChunkError::io(format.display().to_string())(error)),
+            Err(error) => return Err(ChunkError::io_mapper(format.display().to_string())(error)),
         };
-        let io_error = || ChunkError::io(root.display().to_string());
+        let io_error = || ChunkError::io_mapper(root.display().to_string());
         if format_version.is_none() {
             // A crash during creation leaves at most empty directories.
             let segments = root.join("segments");
@@ -118,11 +118,11 @@ fn lock_store_dir(root: &Path) -> Result<File, ChunkError> {
     let path = root.join("LOCK");
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(durable::PRIVATE_MODE);
-    let file = options.open(&path).map_err(ChunkError::io(path.display().to_string()))?;
+    let file = options.open(&path).map_err(ChunkError::io_mapper(path.display().to_string()))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(ChunkError::InUse { path: root.to_owned() }),
-        Err(error) => Err(ChunkError::io(path.display().to_string())(error.into())),
+        Err(error) => Err(ChunkError::io_mapper(path.display().to_string())(error.into())),
     }
 }
 
@@ -135,11 +135,11 @@ pub fn replay_segments(
     options: &ChunkStoreOptions,
     payload_check: PayloadCheck,
 ) -> Result<(ReplayReport, u64), ChunkError> {
-    let from = index.checkpoint()?;
+    let from = index.load_checkpoint()?;
     let dir = segments.dir();
     // The directory's entries must be as durable as the files' contents.
-    dir.sync().map_err(ChunkError::io("failed to fsync the segment directory"))?;
-    let mut numbers = dir.list().map_err(ChunkError::io("failed to list the segment directory"))?;
+    dir.sync().map_err(ChunkError::io_mapper("failed to fsync the segment directory"))?;
+    let mut numbers = dir.list().map_err(ChunkError::io_mapper("failed to list the segment directory"))?;
     numbers.sort_unstable();
     numbers.iter().for_each(|number| segments.register(*number));
     // The index may know a segment whose file was deleted, and which is newer than the checkpoint.
@@ -151,7 +151,7 @@ pub fn replay_segments(
     let mut replayer =
         SegmentReplayer { index, segments, options, report: ReplayReport::default(), buffer: Vec::new() };
     for (position, number) in numbers.iter().copied().enumerate() {
-        let unread = index.unread_offset(number)?;
+        let unread = index.failed_replay_offset(number)?;
         let start = match number.cmp(&from.segment) {
             Ordering::Less => unread,
             Ordering::Equal => Some(unread.map_or(from.offset, |unread| unread.min(from.offset))),
@@ -199,7 +199,7 @@ struct SegmentReplayer<'a> {
 impl SegmentReplayer<'_> {
     /// Replays one segment from `start`. Returns whether every page could be read.
     fn replay_segment(&mut self, number: u64, start: u64, payload_check: PayloadCheck) -> Result<bool, ChunkError> {
-        let io_error = || ChunkError::io(format!("failed to recover segment {number:016x}"));
+        let io_error = || ChunkError::io_mapper(format!("failed to recover segment {number:016x}"));
         let file = self.segments.dir().open_direct(number).map_err(io_error())?;
         let end = file.end().map_err(io_error())?;
         let header = match read_segment_header(&*file) {
@@ -224,7 +224,7 @@ impl SegmentReplayer<'_> {
     /// unreadable. The header is durable before the first record is written, so a short file without one is unused.
     fn handle_missing_header(&mut self, number: u64, end: u64) -> Result<(), ChunkError> {
         if end <= FIRST_RECORD_OFFSET && self.segments.live_totals(number).chunks == 0 {
-            self.segments.dir().remove(number).map_err(ChunkError::io("failed to remove an unused segment"))?;
+            self.segments.dir().remove(number).map_err(ChunkError::io_mapper("failed to remove an unused segment"))?;
             self.segments.unregister(number);
             return Ok(());
         }
@@ -270,10 +270,10 @@ impl SegmentReplayer<'_> {
         record: RecordHeader,
         is_complete: bool,
     ) -> Result<bool, ChunkError> {
-        if self.index.is_freed(location)? {
+        if self.index.awaits_hole_punch(location)? {
             return Ok(true);
         }
-        let previous = batch.lookup(&record.id)?;
+        let previous = batch.current_entry(&record.id)?;
         let is_indexed = previous.as_ref().is_some_and(|entry| entry.location == location);
         let verified = match previous {
             None if is_complete => Ok(true),

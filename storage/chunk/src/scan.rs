@@ -50,7 +50,7 @@ pub fn scan_records(
     mut visit: impl FnMut(u64, RecordHeader) -> Result<(), ChunkError>,
 ) -> Result<bool, ChunkError> {
     let mut is_fully_read = true;
-    let end = file.end().map_err(ChunkError::io("failed to get the length of a segment"))?;
+    let end = file.end().map_err(ChunkError::io_mapper("failed to get the length of a segment"))?;
     let mut offset = from.max(FIRST_RECORD_OFFSET);
     while offset + SEGMENT_PAGE_LEN <= end {
         match read_record_header(file, salt, offset) {
@@ -66,8 +66,9 @@ pub fn scan_records(
                 tracing::warn!(offset, %error, "failed to read a segment page");
             }
         }
-        let next =
-            file.next_data(offset + SEGMENT_PAGE_LEN).map_err(ChunkError::io("failed to seek to data in a segment"))?;
+        let next = file
+            .next_data(offset + SEGMENT_PAGE_LEN)
+            .map_err(ChunkError::io_mapper("failed to seek to data in a segment"))?;
         let Some(next) = next else { break };
         offset = (next - next % SEGMENT_PAGE_LEN).max(offset + SEGMENT_PAGE_LEN);
     }

@@ -44,7 +44,7 @@ struct CachedSegmentFile {
 
 impl SegmentTableState {
     /// Returns an open file, and marks it as the most recently used.
-    fn use_file(&mut self, number: u64) -> Option<Arc<dyn SegmentFile>> {
+    fn get_and_touch_open_file(&mut self, number: u64) -> Option<Arc<dyn SegmentFile>> {
         self.lru_clock += 1;
         let cached = self.open_files.get_mut(&number)?;
         cached.last_used = self.lru_clock;
@@ -90,7 +90,7 @@ impl SegmentTable {
 
     /// Returns the segment's file, opening it if necessary. Fails with `NotFound` if the file is gone.
     pub fn open_file(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        if let Some(file) = self.state.lock().use_file(number) {
+        if let Some(file) = self.state.lock().get_and_touch_open_file(number) {
             return Ok(file);
         }
         let file = self.dir.open(number)?;
@@ -100,7 +100,7 @@ impl SegmentTable {
 
     /// Returns the segment's file if it is open. Does not wait for the lock.
     pub fn file_if_open(&self, number: u64) -> Option<Arc<dyn SegmentFile>> {
-        self.state.try_lock()?.use_file(number)
+        self.state.try_lock()?.get_and_touch_open_file(number)
     }
 
     fn cache_file(&self, number: u64, file: Arc<dyn SegmentFile>) {
@@ -152,7 +152,7 @@ impl SegmentTable {
     }
 
     /// Stops further records from going to this segment.
-    pub fn retire(&self, number: u64) {
+    pub fn stop_appending_to(&self, number: u64) {
         let mut state = self.state.lock();
         let is_active = state.active == Some(number);
         if let Some(segment) = state.segments.get_mut(&number) {
@@ -218,7 +218,7 @@ impl SegmentTable {
 
     /// The known damage of the copy that `entry` describes. Reads nothing.
     pub fn known_damage(&self, id: &ChunkId, entry: &ChunkIndexEntry) -> Option<CopyDamage> {
-        let corrupt = self.corrupt.get(id, entry.location);
+        let corrupt = self.corrupt.bad_blocks(id, entry.location);
         let number = entry.location.segment;
         let state = self.state.lock();
         let segment = state.segments.get(&number).copied().unwrap_or_default();

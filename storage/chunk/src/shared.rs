@@ -74,15 +74,15 @@ impl ChunkStoreState {
     /// Permanently marks the disk as failed, so that it rejects all writes. Nothing is retried, because the kernel may
     /// drop the pages of a failed fsync and then report success for the next one.
     pub fn mark_failed(&self, what: &str, error: &dyn std::fmt::Display) {
-        self.record_failure(what, error, None);
+        self.mark_failed_with_kind(what, error, None);
     }
 
     /// Like [`Self::mark_failed`], for an error of the index, which may be on another device than the segments.
     pub fn mark_index_failed(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
-        self.record_failure(what, error, Some(kind));
+        self.mark_failed_with_kind(what, error, Some(kind));
     }
 
-    fn record_failure(&self, what: &str, error: &dyn std::fmt::Display, index_error: Option<DatabaseErrorKind>) {
+    fn mark_failed_with_kind(&self, what: &str, error: &dyn std::fmt::Display, index_error: Option<DatabaseErrorKind>) {
         if self.failure.set(StoreFailure { reason: format!("{what}: {error}"), index_error }).is_ok() {
             tracing::error!(disk = %self.options.label, what, %error, "the disk failed; it takes no more writes");
             self.metrics.failed.set(1.0);
@@ -102,7 +102,7 @@ impl ChunkStoreState {
     }
 
     /// Returns the size in bytes at which a segment is closed.
-    pub fn segment_len(&self) -> u64 {
+    pub fn max_segment_len(&self) -> u64 {
         match self.free_space.current().capacity / MIN_SEGMENTS_WITHOUT_HOLES {
             share if share > 0 && !self.can_punch_holes.load(Ordering::Relaxed) => self.options.segment_len.min(share),
             _ => self.options.segment_len,

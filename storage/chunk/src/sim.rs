@@ -194,7 +194,7 @@ impl SimDisk {
         self.0.state.lock().files.values().map(|file| file.pages.len() as u64 * SEGMENT_PAGE_LEN).sum()
     }
 
-    fn modify_state<T>(&self, modify: impl FnOnce(&mut SimDiskState) -> io::Result<T>) -> io::Result<T> {
+    fn modify_unless_power_lost<T>(&self, modify: impl FnOnce(&mut SimDiskState) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.0.state.lock();
         if state.crash_image.is_some() {
             return Err(power_loss_error());
@@ -209,7 +209,7 @@ impl SimDisk {
         result
     }
 
-    fn read_state<T>(&self, read: impl FnOnce(&SimDiskState) -> io::Result<T>) -> io::Result<T> {
+    fn read_unless_power_lost<T>(&self, read: impl FnOnce(&SimDiskState) -> io::Result<T>) -> io::Result<T> {
         let state = self.0.state.lock();
         if state.crash_image.is_some() { Err(power_loss_error()) } else { read(&state) }
     }
@@ -316,11 +316,11 @@ fn tear_page(new: &[u8], old: Option<&Arc<[u8]>>, rng: &mut StdRng) -> Arc<[u8]>
 
 impl SegmentDir for SimDisk {
     fn list(&self) -> io::Result<Vec<u64>> {
-        self.read_state(|state| Ok(state.files.keys().copied().collect()))
+        self.read_unless_power_lost(|state| Ok(state.files.keys().copied().collect()))
     }
 
     fn create(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        self.modify_state(|state| {
+        self.modify_unless_power_lost(|state| {
             if state.files.contains_key(&number) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
@@ -331,7 +331,9 @@ impl SegmentDir for SimDisk {
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        self.read_state(|state| state.files.get(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into()))?;
+        self.read_unless_power_lost(|state| {
+            state.files.get(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+        })?;
         Ok(Arc::new(SimFile { disk: self.clone(), number, direct: false }))
     }
 
@@ -341,7 +343,7 @@ impl SegmentDir for SimDisk {
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
-        self.modify_state(|state| {
+        self.modify_unless_power_lost(|state| {
             let file = state.files.remove(&number).ok_or(io::ErrorKind::NotFound)?;
             state.removed.insert(number, file);
             Ok(())
@@ -349,14 +351,14 @@ impl SegmentDir for SimDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.modify_state(|state| {
+        self.modify_unless_power_lost(|state| {
             state.durable_names = state.files.keys().copied().collect();
             Ok(())
         })
     }
 
     fn space(&self) -> io::Result<FileSystemSpace> {
-        self.read_state(|state| Ok(state.space))
+        self.read_unless_power_lost(|state| Ok(state.space))
     }
 }
 
@@ -414,7 +416,7 @@ impl SegmentFile for SimFile {
                 write(&mut state)?;
             }
         }
-        self.disk.modify_state(|state| {
+        self.disk.modify_unless_power_lost(|state| {
             if let Some(kind) = state.faults.write {
                 return Err(kind.into());
             }
@@ -429,7 +431,7 @@ impl SegmentFile for SimFile {
             self.disk.0.changed.wait(&mut state);
         }
         drop(state);
-        self.disk.modify_state(|state| {
+        self.disk.modify_unless_power_lost(|state| {
             state.syncs += 1;
             let fails = state.faults.sync;
             let file = state.file(self.number)?;
@@ -447,7 +449,7 @@ impl SegmentFile for SimFile {
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.disk.modify_state(|state| {
+        self.disk.modify_unless_power_lost(|state| {
             let file = state.file(self.number)?;
             file.len = len;
             file.pages.retain(|number, _| number * SEGMENT_PAGE_LEN < len);
@@ -457,7 +459,7 @@ impl SegmentFile for SimFile {
     }
 
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.disk.modify_state(|state| {
+        self.disk.modify_unless_power_lost(|state| {
             if state.faults.no_holes {
                 return Err(io::ErrorKind::Unsupported.into());
             }

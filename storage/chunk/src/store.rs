@@ -106,7 +106,7 @@ impl ChunkStore {
         let segments = store_dir.open_segments(&options);
         if rebuild::is_index_missing(index, segments.dir()) {
             tracing::warn!(disk = %options.label, path = %index.display(), "rebuilding a missing chunk index");
-            let report = rebuild::replace_index(&store_dir, index, &segments, &options)?;
+            let report = rebuild::rebuild_and_replace_index(&store_dir, index, &segments, &options)?;
             tracing::info!(disk = %options.label, records = report.records, torn = report.torn, "rebuilt the chunk index");
         }
         rebuild::discard_partial_index(index)?;
@@ -168,7 +168,7 @@ impl ChunkStore {
         }
         let mut replaces = None;
         for _ in 0..MAX_PUT_ATTEMPTS {
-            let entry = match self.append(id, data, replaces).await? {
+            let entry = match self.append_unless_present(id, data, replaces).await? {
                 PutOutcome::Stored => return Ok(()),
                 PutOutcome::Exists(entry, returned_data) => {
                     data = returned_data;
@@ -188,7 +188,7 @@ impl ChunkStore {
         Err(DiskError::Busy)
     }
 
-    async fn append(
+    async fn append_unless_present(
         &self,
         id: ChunkId,
         data: Vec<Bytes>,
@@ -200,7 +200,7 @@ impl ChunkStore {
             let (responder, response) = oneshot::channel();
             self.jobs
                 .try_send(WriterJob::Put(PutJob { id, data, replaces, is_background, responder }))
-                .map_err(send_error)?;
+                .map_err(disk_error_from_try_send)?;
             response.await.map_err(|_| closed_error())?
         };
         self.scheduler.run_io(io, write).await?
@@ -236,29 +236,29 @@ impl ChunkStore {
 
     async fn touch_at(&self, ids: Vec<ChunkId>, at: Option<RecordLocation>) -> Result<Vec<bool>, DiskError> {
         check_id_count(&ids)?;
-        self.submit_op(|responder| CommitOp::Touch { ids, at, responder }).await
+        self.commit_op_and_wait(|responder| CommitOp::Touch { ids, at, responder }).await
     }
 
     /// Marks chunks as garbage, keeping the time of an earlier mark. Returns for each whether it exists. A crash may
     /// lose the marks.
     pub async fn mark_garbage(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
         check_id_count(&ids)?;
-        self.submit_op(|responder| CommitOp::MarkGarbage { ids, responder }).await
+        self.commit_op_and_wait(|responder| CommitOp::MarkGarbage { ids, responder }).await
     }
 
     /// Durably deletes a chunk if it has been marked as garbage for at least `grace_ms` by this disk's clock, and
     /// returns whether it did. A concurrent touch or put either comes first and keeps the chunk, or comes later and
     /// does not find it. Concurrent calls share an fsync. The space is reclaimed shortly afterwards.
-    pub async fn sweep_marked(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
-        self.submit_op(|responder| CommitOp::Sweep { id, grace_ms, responder }).await
+    pub async fn delete_if_marked_past_grace(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
+        self.commit_op_and_wait(|responder| CommitOp::Sweep { id, grace_ms, responder }).await
     }
 
-    pub(crate) async fn submit_op<T>(
+    pub(crate) async fn commit_op_and_wait<T>(
         &self,
         op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> CommitOp,
     ) -> Result<T, DiskError> {
         let (responder, response) = oneshot::channel();
-        self.ops.try_send(op(responder)).map_err(send_error)?;
+        self.ops.try_send(op(responder)).map_err(disk_error_from_try_send)?;
         response.await.map_err(|_| closed_error())?
     }
 
@@ -335,7 +335,7 @@ impl ChunkStore {
             VerifiedCopy::Intact => Ok(()),
             VerifiedCopy::HeaderDamaged(data) => {
                 tracing::warn!(disk = %self.shared.options.label, chunk = %id, "rewriting a damaged record header");
-                self.append(id, data, Some(at)).await.map(drop)
+                self.append_unless_present(id, data, Some(at)).await.map(drop)
             }
         }
     }
@@ -412,7 +412,7 @@ impl ChunkStore {
             if shared.has_failed() {
                 return Ok(());
             }
-            maintenance::write_checkpoint(&shared, &mut RecordLocation::default())?;
+            maintenance::write_checkpoint_if_advanced(&shared, &mut RecordLocation::default())?;
             shared.index.flush()
         };
         let flushed = runtime::spawn_blocking(flush).await;
@@ -503,7 +503,7 @@ fn spawn_store_thread(
     task.start_thread(shared.options.label.clone(), body, move |panicked| {
         shared.mark_failed("internal error", &panicked)
     })
-    .map_err(ChunkError::io("failed to start a thread"))
+    .map_err(ChunkError::io_mapper("failed to start a thread"))
 }
 
 fn check_id_count(ids: &[ChunkId]) -> Result<(), DiskError> {
@@ -513,7 +513,7 @@ fn check_id_count(ids: &[ChunkId]) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn send_error<T>(error: TrySendError<T>) -> DiskError {
+fn disk_error_from_try_send<T>(error: TrySendError<T>) -> DiskError {
     match error {
         TrySendError::Full(_) => DiskError::Busy,
         TrySendError::Closed(_) => closed_error(),

@@ -336,7 +336,7 @@ async fn a_full_disk_rejects_only_puts() {
     // A put of an existing chunk needs no space.
     store.put(old, data).await.unwrap();
     store.mark_garbage(vec![old]).await.unwrap();
-    assert!(store.sweep_marked(old, 0).await.unwrap());
+    assert!(store.delete_if_marked_past_grace(old, 0).await.unwrap());
     maintenance::reclaim_space(&store.shared).unwrap();
     disk.set_free_bytes(2 << 20);
     maintenance::refresh_disk_status(&store.shared);
@@ -419,7 +419,7 @@ async fn a_rebuilt_index_equals_the_original() {
     for i in (0..40).step_by(3) {
         let (id, _) = chunk(10_000 * i, i as u8);
         store.mark_garbage(vec![id]).await.unwrap();
-        assert!(store.sweep_marked(id, 0).await.unwrap());
+        assert!(store.delete_if_marked_past_grace(id, 0).await.unwrap());
     }
     maintenance::reclaim_space(&store.shared).unwrap();
     let before = entries(&store);

@@ -21,7 +21,7 @@ async fn sweeping_chunks_frees_their_space() {
         || fixture.segment_paths().iter().map(|path| std::fs::metadata(path).unwrap().blocks() * 512).sum::<u64>();
     let sweep_one = async |id: ChunkId| {
         assert_eq!(store.mark_garbage(vec![id]).await.unwrap(), [true]);
-        assert!(store.sweep_marked(id, 0).await.unwrap());
+        assert!(store.delete_if_marked_past_grace(id, 0).await.unwrap());
     };
     sweep_one(chunks[1].0).await;
     maintenance::reclaim_space(&store.shared).unwrap();
@@ -47,29 +47,29 @@ async fn only_chunks_marked_for_the_grace_period_are_swept() {
     let (id, data) = chunk(1000, 1);
     assert_eq!(store.mark_garbage(vec![id]).await.unwrap(), [false]);
     store.put(id, data.clone()).await.unwrap();
-    assert!(!store.sweep_marked(id, 0).await.unwrap(), "it is not condemned");
+    assert!(!store.delete_if_marked_past_grace(id, 0).await.unwrap(), "it is not condemned");
     fixture.clock.store(100, Ordering::Relaxed);
     store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(150, Ordering::Relaxed);
     store.mark_garbage(vec![id]).await.unwrap();
     assert_eq!(store.stat(&id).unwrap().unwrap().condemned_ms, Some(100));
-    assert!(!store.sweep_marked(id, 51).await.unwrap(), "not long enough");
+    assert!(!store.delete_if_marked_past_grace(id, 51).await.unwrap(), "not long enough");
     // A put of the same bytes clears it, durably.
     store.put(id, data).await.unwrap();
-    assert!(!store.sweep_marked(id, 0).await.unwrap());
+    assert!(!store.delete_if_marked_past_grace(id, 0).await.unwrap());
     assert_eq!(store.stat(&id).unwrap().unwrap().touched_ms, 150);
     store.mark_garbage(vec![id]).await.unwrap();
     assert_eq!(store.touch(vec![id]).await.unwrap(), [true]);
-    assert!(!store.sweep_marked(id, 0).await.unwrap());
+    assert!(!store.delete_if_marked_past_grace(id, 0).await.unwrap());
     store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(90, Ordering::Relaxed);
-    assert!(!store.sweep_marked(id, 0).await.unwrap(), "a clock that went back keeps it");
+    assert!(!store.delete_if_marked_past_grace(id, 0).await.unwrap(), "a clock that went back keeps it");
     store.touch(vec![id]).await.unwrap();
     let stat = store.stat(&id).unwrap().unwrap();
     assert_eq!((stat.touched_ms, stat.condemned_ms), (90, None), "a touch uses the current clock");
     store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(300, Ordering::Relaxed);
-    assert!(store.sweep_marked(id, 150).await.unwrap());
+    assert!(store.delete_if_marked_past_grace(id, 150).await.unwrap());
     assert_eq!(store.touch(vec![id]).await.unwrap(), [false]);
 }
 
@@ -84,7 +84,7 @@ async fn exactly_one_of_a_racing_touch_and_sweep_wins() {
         let toucher = store.clone();
         let sweeper = store.clone();
         let touch = tokio::spawn(async move { toucher.touch(vec![id]).await.unwrap()[0] });
-        let sweep = tokio::spawn(async move { sweeper.sweep_marked(id, 0).await.unwrap() });
+        let sweep = tokio::spawn(async move { sweeper.delete_if_marked_past_grace(id, 0).await.unwrap() });
         let touched = touch.await.unwrap();
         let swept = sweep.await.unwrap();
         assert_ne!(touched, swept, "round {round}");
@@ -114,7 +114,7 @@ async fn reads_that_race_with_sweeps_never_report_corruption() {
     while !reader.is_finished() {
         store.put(id, data.clone()).await.unwrap();
         store.mark_garbage(vec![id]).await.unwrap();
-        store.sweep_marked(id, 0).await.unwrap();
+        store.delete_if_marked_past_grace(id, 0).await.unwrap();
         maintenance::reclaim_space(&store.shared).unwrap();
     }
     reader.await.unwrap();

@@ -75,7 +75,7 @@ impl ChunkStore {
         finished: Vec<WorklistItem>,
         added: Vec<(Worklist, ChunkId)>,
     ) -> Result<(), DiskError> {
-        self.submit_op(|responder| CommitOp::UpdateWorklists { finished, added, responder }).await.map(drop)
+        self.commit_op_and_wait(|responder| CommitOp::UpdateWorklists { finished, added, responder }).await.map(drop)
     }
 
     /// Lists up to `limit` pieces whose ids lie in `span`, in id order. Blocking.
@@ -90,7 +90,7 @@ impl ChunkStore {
     /// Durably deletes each piece whose last touch is still at the given time, and returns for each whether it did. A
     /// concurrent touch or put either comes first and keeps the piece, or comes later and does not find it.
     pub async fn delete_untouched(&self, pieces: Vec<(ChunkId, UnixMillis)>) -> Result<Vec<bool>, DiskError> {
-        self.submit_op(|responder| CommitOp::DeleteUntouched { pieces, responder }).await
+        self.commit_op_and_wait(|responder| CommitOp::DeleteUntouched { pieces, responder }).await
     }
 
     /// Returns the value that a background task saved under `name`. Blocking.

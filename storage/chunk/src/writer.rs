@@ -81,7 +81,7 @@ impl SegmentWriter {
         loop {
             let next = match waiting.len() {
                 0 if jobs.is_empty() => {
-                    self.commit_group();
+                    self.send_group_to_committer();
                     supervisor::mark_thread_idle();
                     runtime::block_on(jobs.recv()).ok_or(TryRecvError::Disconnected)
                 }
@@ -103,7 +103,7 @@ impl SegmentWriter {
         self.close_segment();
     }
 
-    fn commit_group(&mut self) {
+    fn send_group_to_committer(&mut self) {
         self.group_bytes = 0;
         for record in self.group.drain(..) {
             if runtime::block_on(self.commits.send(CommitOp::IndexRecord(record))).is_err() {
@@ -117,7 +117,7 @@ impl SegmentWriter {
         let bytes = job.data.iter().map(Bytes::len).sum::<usize>() + SEGMENT_PAGE_LEN as usize;
         let bytes = if job.is_background { bytes / BACKGROUND_DISCOUNT } else { bytes };
         if self.group_bytes + bytes > MAX_GROUP_BYTES {
-            self.commit_group();
+            self.send_group_to_committer();
         }
         self.group_bytes += bytes;
         if let Err(error) = self.shared.require_healthy() {
@@ -168,7 +168,7 @@ impl SegmentWriter {
         }
         let shared = self.shared.clone();
         // A record larger than the segment size gets a segment of its own.
-        let max_segment_len = shared.segment_len().max(FIRST_RECORD_OFFSET + size);
+        let max_segment_len = shared.max_segment_len().max(FIRST_RECORD_OFFSET + size);
         if self
             .active
             .as_ref()
@@ -196,7 +196,7 @@ impl SegmentWriter {
         active.offset += size;
         if active.offset > active.allocated_end {
             // Only an optimization. If it fails, the write reports the real problem.
-            let preallocate_len = PREALLOCATE_BYTES.min(shared.segment_len()).max(size);
+            let preallocate_len = PREALLOCATE_BYTES.min(shared.max_segment_len()).max(size);
             // Near the reserve, preallocated space would count as used, and clients would be refused early.
             if shared.free_space.bytes_above_reserve() >= 8 * preallocate_len {
                 let _ = active.file.allocate(location.offset, preallocate_len);
@@ -208,7 +208,7 @@ impl SegmentWriter {
             shared.segments.finish_record(active.number);
             // The partial record is never acknowledged, so a failed punch is harmless.
             if active.file.punch(location.offset, size).is_ok() {
-                let _ = maintenance::sync_holes(&shared, location.segment);
+                let _ = maintenance::sync_segment_or_fail_disk(&shared, location.segment);
             }
             return Err(handle_write_error(&shared, "failed to write to a segment", &error));
         }
@@ -226,7 +226,7 @@ impl SegmentWriter {
 
     /// Ends the active segment, if there is one; the next record begins another.
     fn close_segment(&mut self) {
-        self.commit_group();
+        self.send_group_to_committer();
         let Some(active) = self.active.take() else { return };
         let is_intact = is_segment_intact(&self.shared, active.number);
         // The cached handle holds resources that only writing needs.
@@ -236,8 +236,8 @@ impl SegmentWriter {
             return;
         }
         match active.file.truncate(active.offset) {
-            // Make the truncation durable. `sync_holes` reports its own errors.
-            Ok(()) => drop(maintenance::sync_holes(&self.shared, active.number)),
+            // Make the truncation durable. `sync_segment_or_fail_disk` reports its own errors.
+            Ok(()) => drop(maintenance::sync_segment_or_fail_disk(&self.shared, active.number)),
             Err(error) => {
                 tracing::warn!(segment = active.number, %error, "failed to free preallocated segment space");
             }

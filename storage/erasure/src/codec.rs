@@ -72,8 +72,11 @@ pub(crate) fn restore_data_shard(
     lost_index: usize,
     len: usize,
 ) -> Result<Vec<u8>, Error> {
-    let weights =
-        decode_weights(LossPattern { scheme, sources: sources.iter().map(|(index, _)| *index).collect(), lost_index })?;
+    let weights = compute_decode_weights(LossPattern {
+        scheme,
+        sources: sources.iter().map(|(index, _)| *index).collect(),
+        lost_index,
+    })?;
     let terms = sources.iter().zip(weights).filter_map(|((_, parts), weight)| Some((PartsCursor::new(parts), weight?)));
     let mut terms: Vec<_> = terms.collect();
     let engine = DefaultEngine::new();
@@ -104,7 +107,7 @@ fn xor_into(sum: &mut [u8], term: &[u8]) {
 
 /// Finds the weights that restore the lost shard of `pattern` by decoding one column, in which source `n` has a one in
 /// element `n` and zeros elsewhere.
-fn decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
+fn compute_decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
     if let Some(weights) = WEIGHT_CACHE.lock().get(&pattern) {
         return Ok(weights.clone());
     }

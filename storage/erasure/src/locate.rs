@@ -73,9 +73,11 @@ pub async fn locate_pieces(
         for (form, table) in map.layout.tables() {
             let positions = if let StorageForm::Shards(scheme) = form { scheme.width() } else { 1 };
             let mut holders: Vec<(DiskId, usize)> = match scope {
-                SearchScope::Rows => {
-                    table.row_of(chunk).holders().map(|(disk, index)| (disk, index % positions)).collect()
-                }
+                SearchScope::Rows => table
+                    .row_of(chunk)
+                    .assigned_and_leaving_disks()
+                    .map(|(disk, index)| (disk, index % positions))
+                    .collect(),
                 SearchScope::Everywhere => {
                     map.disks.iter().flat_map(|disk| (0..positions).map(|position| (disk.id, position))).collect()
                 }
@@ -114,7 +116,7 @@ async fn look_up_on_disk(
     disk: DiskId,
     pieces: &[(usize, ChunkId)],
 ) -> Result<Vec<Option<PieceStat>>, DiskError> {
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or_else(disk_down_error)?;
+    let service = client.repair_service(disk).filter(|_| client.is_up(disk)).ok_or_else(disk_down_error)?;
     let mut results = Vec::with_capacity(pieces.len());
     let _timer = PhaseTimer::start_disk_call(disk);
     for batch in pieces.chunks(MAX_PIECES_PER_CALL) {
@@ -128,9 +130,9 @@ fn disk_down_error() -> DiskError {
 }
 
 /// Reads a whole copy or shard, and checks its hash.
-pub async fn read_piece(client: &Client, disk: DiskId, piece: &PieceStat) -> Result<Vec<Bytes>, DiskError> {
+pub async fn read_verified_piece(client: &Client, disk: DiskId, piece: &PieceStat) -> Result<Vec<Bytes>, DiskError> {
     let id = piece.id;
-    let data = client.repair_disk(disk).ok_or_else(disk_down_error)?.get(id, 0..piece.len).await?;
+    let data = client.repair_service(disk).ok_or_else(disk_down_error)?.get(id, 0..piece.len).await?;
     run_blocking(move || is_piece_intact(&id, &data).then_some(data)).await?.ok_or(DiskError::Corrupt)
 }
 
@@ -138,14 +140,19 @@ pub async fn read_piece(client: &Client, disk: DiskId, piece: &PieceStat) -> Res
 ///
 /// # Errors
 /// `NotFound` if no form has enough pieces, or else the error of the last form tried.
-pub async fn read_chunk(client: &Client, chunk: ChunkId, located: &LocatedPieces) -> Result<Vec<Bytes>, DiskError> {
+pub async fn read_verified_chunk(
+    client: &Client,
+    chunk: ChunkId,
+    located: &LocatedPieces,
+) -> Result<Vec<Bytes>, DiskError> {
     let mut result = Err(DiskError::NotFound);
     for form in located.readable_forms() {
         if let StorageForm::Shards(scheme) = form {
-            result = read_stripe(client, chunk, scheme, located.pieces_in_form(form).copied().collect()).await;
+            result =
+                read_and_decode_stripe(client, chunk, scheme, located.pieces_in_form(form).copied().collect()).await;
         } else {
             for (disk, piece) in located.pieces_in_form(form) {
-                result = read_piece(client, *disk, piece).await;
+                result = read_verified_piece(client, *disk, piece).await;
                 if result.is_ok() {
                     break;
                 }
@@ -160,7 +167,7 @@ pub async fn read_chunk(client: &Client, chunk: ChunkId, located: &LocatedPieces
 
 /// Decodes a chunk from the first k distinct readable `shards`, and checks its hash. With parity shards first, this
 /// proves that the parity is usable.
-pub async fn read_stripe(
+pub async fn read_and_decode_stripe(
     client: &Client,
     chunk: ChunkId,
     scheme: ErasureScheme,
@@ -183,7 +190,7 @@ pub async fn read_stripe(
             return Err(failure);
         }
         let reads = round.into_iter().map(|(index, disk, piece)| async move {
-            read_piece(client, disk, &piece).await.map(|data| (index, data))
+            read_verified_piece(client, disk, &piece).await.map(|data| (index, data))
         });
         for result in futures::future::join_all(reads).await {
             match result {

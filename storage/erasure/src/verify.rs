@@ -33,7 +33,7 @@ async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<Pi
 }
 
 async fn verify_piece(client: &Client, disk: DiskId, id: ChunkId) -> Result<(), DiskError> {
-    let service = client.repair_disk(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
+    let service = client.repair_service(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
     for _ in 1..BUSY_ATTEMPTS {
         match service.verify(id).await {
             Err(DiskError::Busy) => {}

@@ -16,7 +16,7 @@ use crate::testing::{BUCKET, GroupRig, chunk_hash, create_bucket_command, memory
 /// Returns a rig with its own database, so that no other test causes a compaction.
 fn isolated_group() -> GroupRig {
     let mut rig = GroupRig::from_store(GroupStore::open(memory_db(), GroupId(1)).unwrap());
-    rig.run(create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     rig
 }
 
@@ -38,7 +38,7 @@ fn assert_constant_cost(mut rig: GroupRig, mut cycle: impl FnMut(&mut GroupRig))
 #[test]
 fn overwriting_and_collecting_a_key_has_a_constant_cost() {
     assert_constant_cost(isolated_group(), |rig| {
-        let hashes = vec![chunk_hash(rig.put_chunks("k", &[5, 5]), 0)];
+        let hashes = vec![chunk_hash(rig.put_chunked_object("k", &[5, 5]), 0)];
         assert_eq!((rig.read_spans("k", ByteSelection::All, 10).len(), rig.list_keys().len()), (2, 1));
         assert_eq!(rig.query(Query::Referenced { hashes: hashes.clone() }), QueryResponse::Referenced(vec![true]));
         assert_eq!(rig.query(Query::Needed { hashes }), QueryResponse::Referenced(vec![true]));
@@ -73,7 +73,7 @@ fn finding_the_newest_version_ignores_the_expired_ones() {
         let target = DeleteTarget { key: "k".into(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let owner = UserId([9; 16]);
         let targets = vec![(target, old)];
-        rig.run(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false }).unwrap();
+        rig.apply_command(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false }).unwrap();
     });
 }
 
@@ -81,8 +81,8 @@ fn finding_the_newest_version_ignores_the_expired_ones() {
 fn following_a_feed_has_a_constant_cost() {
     let mut cursor = None;
     assert_constant_cost(isolated_group(), |rig| {
-        rig.run(Command::Listen { buckets: vec![BUCKET] }).unwrap();
-        let envelope = rig.envelope(put_command("k", NewBody::Empty, 0));
+        rig.apply_command(Command::Listen { buckets: vec![BUCKET] }).unwrap();
+        let envelope = rig.next_envelope(put_command("k", NewBody::Empty, 0));
         rig.apply(vec![CommandEnvelope { author: Some(Box::default()), ..envelope }]).remove(0).unwrap();
         let QueryResponse::Feeds(mut feeds) = rig.query(Query::Feeds { cursors: vec![(BUCKET, cursor)], limit: 10 })
         else {

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 
+use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_api::meta::{CommandBatch, Query, QueryResponse};
 use cairn_storage_base::types::GroupId;
 
-use crate::archive::MetadataArchive;
+use crate::archive::{ChunkScanner, MetadataArchive};
 use crate::store::salvage::UnreadableKeyRange;
 use crate::synthetic::SyntheticLoad;
 use crate::{GroupStore, MetaError};
@@ -61,5 +62,17 @@ impl SyntheticLoad {
     #[deprecated(note = "renamed to `chunked_put_batch`")]
     pub fn batch_of_objects(&mut self, count: usize) -> CommandBatch {
         self.chunked_put_batch(count)
+    }
+}
+
+impl ChunkScanner {
+    #[deprecated(note = "renamed to `verify_frame_and_list_chunks`")]
+    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
+        self.verify_frame_and_list_chunks(frame)
+    }
+
+    #[deprecated(note = "renamed to `require_last_frame_seen`")]
+    pub fn finish(&self) -> Result<(), MetaError> {
+        self.require_last_frame_seen()
     }
 }

@@ -70,7 +70,7 @@ struct DueChunkLister<'a, 'v> {
 impl DueChunkLister<'_, '_> {
     /// Lists the chunks of a queued manifest, and returns whether all fit the budget.
     fn add_manifest(&mut self, id: ManifestId) -> Result<bool, MetaError> {
-        let header: ManifestHeader = self.view.load_required(&self.view.keys.manifest(id))?;
+        let header: ManifestHeader = self.view.load_required(&self.view.keys.manifest_header_key(id))?;
         if matches!(header.kind, ManifestKind::Parts { .. }) {
             return self.add_parts(id);
         }
@@ -113,7 +113,7 @@ impl DueChunkLister<'_, '_> {
                 }
                 self.reads_left -= 1;
                 let StoredBody::Manifest(child) = part.body else { continue };
-                let header: ManifestHeader = view.load_required(&view.keys.manifest(child))?;
+                let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(child))?;
                 if matches!(header.kind, ManifestKind::Parts { .. }) {
                     return Ok(false);
                 }
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
     use crate::testing::GroupRig;
 
-    fn references(rig: &GroupRig) -> BTreeSet<[u8; 32]> {
+    fn query_referenced_hashes(rig: &GroupRig) -> BTreeSet<[u8; 32]> {
         let QueryResponse::References(hashes) = rig.query(Query::References { after: None, limit: 10_000 }) else {
             panic!()
         };
@@ -155,27 +155,30 @@ mod tests {
     fn every_reference_that_a_command_removes_was_listed_before_it() {
         for step in [1, 3, 7, 40, 1000] {
             let mut rig = GroupRig::with_bucket();
-            rig.put_chunks("kept", &[5]);
+            rig.put_chunked_object("kept", &[5]);
             for (key, parts) in [("a", 1), ("b", 9), ("c", 2)] {
                 let upload = rig.start_upload(key);
                 let part_refs = (1..=parts).map(|number| rig.upload_part(key, upload, number, &[2 << 20; 3])).collect();
                 rig.complete_upload(key, upload, part_refs, u64::from(parts) * (6 << 20)).unwrap();
-                rig.put_chunks("plain", &vec![5; usize::from(parts) * 30]);
+                rig.put_chunked_object("plain", &vec![5; usize::from(parts) * 30]);
                 rig.delete_object(key).unwrap();
             }
             rig.delete_object("plain").unwrap();
             assert_eq!(query_due(&rig, 3_600_000, step), (Vec::new(), step), "nothing is due yet");
             loop {
-                let before = references(&rig);
+                let before = query_referenced_hashes(&rig);
                 let (hashes, limit) = query_due(&rig, 0, step);
                 assert!((1..=step).contains(&limit) && hashes.len() <= step as usize + 256);
-                let outcome = rig.run(Command::CollectGarbage { limit, grace_ms: 0 }).unwrap();
-                assert!(before.difference(&references(&rig)).all(|hash| hashes.contains(hash)), "step {step}");
+                let outcome = rig.apply_command(Command::CollectGarbage { limit, grace_ms: 0 }).unwrap();
+                assert!(
+                    before.difference(&query_referenced_hashes(&rig)).all(|hash| hashes.contains(hash)),
+                    "step {step}"
+                );
                 if matches!(outcome, CommandOutcome::Progress { more: false, .. }) {
                     break;
                 }
             }
-            assert_eq!(references(&rig).len(), 1);
+            assert_eq!(query_referenced_hashes(&rig).len(), 1);
         }
     }
 }

@@ -105,7 +105,7 @@ kinds! {
 }
 
 pub fn value_seeds() -> Vec<Vec<u8>> {
-    fn seed<T: StoredValue>(kind: u8, value: &T) -> Vec<u8> {
+    fn encode_seed<T: StoredValue>(kind: u8, value: &T) -> Vec<u8> {
         [vec![kind], stored::encode(value).unwrap_or_default()].concat()
     }
     let page_position = PagePosition { offset: 1 << 33, entry: 256 };
@@ -126,51 +126,57 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     let kind = SnapshotKind::Scheduled(name());
     let snapshot = BucketSnapshot { name: name(), at_ms: 1 << 40, id, kind, expires_ms: Some(5) };
     let mut seeds = vec![
-        seed(0, &GenerationPointer { schema: SCHEMA_VERSION, generation: 300 }),
-        seed(1, &AppliedMarker(Bytes::from_static(b"marker"))),
-        seed(2, &StoredBucket::Present { record: samples::bucket(), epoch: 300, versioning: Versioning::Enabled }),
-        seed(2, &StoredBucket::Purged),
+        encode_seed(0, &GenerationPointer { schema: SCHEMA_VERSION, generation: 300 }),
+        encode_seed(1, &AppliedMarker(Bytes::from_static(b"marker"))),
+        encode_seed(
+            2,
+            &StoredBucket::Present { record: samples::bucket(), epoch: 300, versioning: Versioning::Enabled },
+        ),
+        encode_seed(2, &StoredBucket::Purged),
         bucket_v1,
-        seed(3, &header(ManifestKind::Chunks)),
-        seed(3, &header(ManifestKind::Parts { count: 300, index: vec![(1, page_position)] })),
-        seed(4, &ChunkPage(vec![ChunkEntry::new([8; 32], 8 << 20); 2])),
-        seed(5, &PartPage(vec![entry])),
-        seed(7, &UploadHandle { initiated_ms: 1 << 40 }),
-        seed(8, &samples::upload()),
-        seed(9, &samples::part()),
-        seed(10, &samples::completed_upload()),
-        seed(11, &KeySuffix(Bytes::from_static(b"key\0\xff"))),
-        seed(12, &PresenceFlag),
-        seed(13, &StoredRepair { queued_ms: 5, known: vec![DISK] }),
-        seed(14, &samples::user()),
-        seed(15, &OWNER),
-        seed(16, &samples::directory_entry()),
-        seed(17, &samples::changing_map()),
+        encode_seed(3, &header(ManifestKind::Chunks)),
+        encode_seed(3, &header(ManifestKind::Parts { count: 300, index: vec![(1, page_position)] })),
+        encode_seed(4, &ChunkPage(vec![ChunkEntry::new([8; 32], 8 << 20); 2])),
+        encode_seed(5, &PartPage(vec![entry])),
+        encode_seed(7, &UploadHandle { initiated_ms: 1 << 40 }),
+        encode_seed(8, &samples::upload()),
+        encode_seed(9, &samples::part()),
+        encode_seed(10, &samples::completed_upload()),
+        encode_seed(11, &KeySuffix(Bytes::from_static(b"key\0\xff"))),
+        encode_seed(12, &PresenceFlag),
+        encode_seed(13, &StoredRepair { queued_ms: 5, known: vec![DISK] }),
+        encode_seed(14, &samples::user()),
+        encode_seed(15, &OWNER),
+        encode_seed(16, &samples::directory_entry()),
+        encode_seed(17, &samples::changing_map()),
         map_v1,
-        seed(18, &GroupState::default()),
+        encode_seed(18, &GroupState::default()),
         vec![18, 1, 5, 6, 7, 8, 9, 10, 1, 2, 3, 4, 5, 6, 7],
-        seed(100, &samples::version()),
-        seed(101, &InlineBody(Bytes::from_static(b"abc"))),
-        seed(19, &samples::rights()),
-        seed(20, &samples::access_key()),
-        seed(21, &samples::group()),
-        seed(22, &samples::policy()),
-        seed(28, &samples::details()),
-        seed(29, &samples::provider()),
-        seed(23, &PolicyAttachment { builtin: true }),
-        seed(24, &IdentityTotals { bytes: 300, policies: 1, groups: 2, users: Some(300) }),
-        seed(25, &UserEpoch(1 << 48 | 7)),
-        seed(26, &samples::event()),
-        seed(27, &samples::event_queue()),
-        seed(40, &samples::feed()),
-        seed(50, &BucketHistory { shifts: vec![(5, 300)], sweep: Some((mark, name())), ..BucketHistory::default() }),
-        seed(51, &DefaultWindow { window_ms: 1000, since_s: 1 << 31, generation: 1 }),
-        seed(52, &StoredSnapshot { mark, snapshot }),
-        seed(53, &StoredSchedules(vec![(SnapshotSchedule { name: name(), every_ms: 1000, keep: 7 }, Some(5))])),
-        seed(54, &HistorySweepPass { next: BUCKET, is_behind: true }),
-        seed(102, &StoredSetting(Bytes::from_static(b"{}"))),
+        encode_seed(100, &samples::version()),
+        encode_seed(101, &InlineBody(Bytes::from_static(b"abc"))),
+        encode_seed(19, &samples::rights()),
+        encode_seed(20, &samples::access_key()),
+        encode_seed(21, &samples::group()),
+        encode_seed(22, &samples::policy()),
+        encode_seed(28, &samples::details()),
+        encode_seed(29, &samples::provider()),
+        encode_seed(23, &PolicyAttachment { builtin: true }),
+        encode_seed(24, &IdentityTotals { bytes: 300, policies: 1, groups: 2, users: Some(300) }),
+        encode_seed(25, &UserEpoch(1 << 48 | 7)),
+        encode_seed(26, &samples::event()),
+        encode_seed(27, &samples::event_queue()),
+        encode_seed(40, &samples::feed()),
+        encode_seed(
+            50,
+            &BucketHistory { shifts: vec![(5, 300)], sweep: Some((mark, name())), ..BucketHistory::default() },
+        ),
+        encode_seed(51, &DefaultWindow { window_ms: 1000, since_s: 1 << 31, generation: 1 }),
+        encode_seed(52, &StoredSnapshot { mark, snapshot }),
+        encode_seed(53, &StoredSchedules(vec![(SnapshotSchedule { name: name(), every_ms: 1000, keep: 7 }, Some(5))])),
+        encode_seed(54, &HistorySweepPass { next: BUCKET, is_behind: true }),
+        encode_seed(102, &StoredSetting(Bytes::from_static(b"{}"))),
     ];
-    seeds.extend(samples::results().into_iter().map(|result| seed(6, &StoredResult(result))));
+    seeds.extend(samples::results().into_iter().map(|result| encode_seed(6, &StoredResult(result))));
     seeds
 }
 
@@ -197,7 +203,8 @@ pub fn meta_key(data: &[u8]) -> bool {
 
     let current = |key: &[u8]| keys.current_version(BUCKET, key).bytes;
     assert_eq!(parse_current_key(&current(one)).as_deref(), Some(one));
-    let upload = |key: &[u8], id: u8| keys.upload(BUCKET, key, u64::from_be_bytes([id; 8]), UploadId([id; 16])).bytes;
+    let upload =
+        |key: &[u8], id: u8| keys.upload_record_key(BUCKET, key, u64::from_be_bytes([id; 8]), UploadId([id; 16])).bytes;
     for id in [0, 1, 0xff] {
         assert_eq!(parse_upload_key(&upload(one, id)).as_deref(), Some(one));
     }
@@ -233,7 +240,7 @@ pub fn meta_key(data: &[u8]) -> bool {
         assert_eq!(keys.garbage_entry(time, ManifestId(id)).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
     if let Some((time, hash)) = parse_time_and_id::<32>(&raw) {
-        assert_eq!(keys.repair_order(time, &hash).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
+        assert_eq!(keys.repair_order_key(time, &hash).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
     if let (Some(hash), Some(manifest)) = (parse_referenced_hash(&raw), parse_referring_manifest(&raw)) {
         assert_eq!(keys.chunk_reference(&hash, manifest).bytes, raw);

@@ -19,7 +19,7 @@ pub(crate) fn query_garbage_state(view: &StateView<'_>, manifests: &[ManifestId]
     let BackupHolds(backups) = view.load(&view.keys.backup_holds())?.unwrap_or_default();
     let mut deleted = Vec::new();
     for id in manifests {
-        if view.load::<ManifestHeader>(&view.keys.manifest(*id))?.is_some_and(|header| header.holders == 0) {
+        if view.load::<ManifestHeader>(&view.keys.manifest_header_key(*id))?.is_some_and(|header| header.holders == 0) {
             deleted.push(*id);
         }
     }

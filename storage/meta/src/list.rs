@@ -112,9 +112,11 @@ fn resume_key_after_upload(
     key: &[u8],
     upload: UploadId,
 ) -> Result<Vec<u8>, MetaError> {
-    let handle: Option<UploadHandle> = view.load(&view.keys.upload_handle(bucket, key, upload))?;
+    let handle: Option<UploadHandle> = view.load(&view.keys.upload_initiation_time_key(bucket, key, upload))?;
     Ok(match handle {
-        Some(handle) => [&view.keys.upload(bucket, key, handle.initiated_ms, upload).bytes, &[0][..]].concat(),
+        Some(handle) => {
+            [&view.keys.upload_record_key(bucket, key, handle.initiated_ms, upload).bytes, &[0][..]].concat()
+        }
         None => view.keys.uploads_for_key(bucket, key).from,
     })
 }

@@ -202,7 +202,7 @@ fn a_deleted_upload_marker_skips_no_other_upload() {
     let uploads: Vec<_> = (0..3).map(|_| rig.start_upload("k")).collect();
     let abort =
         cairn_storage_api::meta::Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload: uploads[0] };
-    rig.run(abort).unwrap();
+    rig.apply_command(abort).unwrap();
     let query = Query::Uploads {
         bucket: BUCKET,
         prefix: String::new(),
@@ -220,7 +220,7 @@ fn in_full_a_hundred_thousand_keys_are_listed_in_about_a_second() {
     let mut rig = GroupRig::with_bucket();
     for batch in 0..100 {
         let envelopes = (0..1000).map(|key| {
-            rig.envelope(put_command(&format!("dir-{:02}/key-{batch:03}-{key:04}", key % 10), NewBody::Empty, 0))
+            rig.next_envelope(put_command(&format!("dir-{:02}/key-{batch:03}-{key:04}", key % 10), NewBody::Empty, 0))
         });
         let envelopes: Vec<_> = envelopes.collect();
         rig.apply(envelopes);
@@ -255,7 +255,7 @@ fn uploads_of_one_key_come_in_the_order_of_their_initiation() {
     let mut ids = Vec::new();
     for first_byte in [9, 5, 1] {
         let upload = UploadId([first_byte; 16]);
-        rig.run(create_upload_command("k", upload)).unwrap();
+        rig.apply_command(create_upload_command("k", upload)).unwrap();
         rig.now += 1;
         ids.push(upload);
     }

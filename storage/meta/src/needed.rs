@@ -41,7 +41,7 @@ pub(crate) fn find_needed_chunks(view: &StateView<'_>, hashes: &[[u8; 32]]) -> R
         let mut manifests = Vec::new();
         let has_more = view.scan(&view.keys.references_to(hash), reads_left, |key, _| {
             let id = parse_referring_manifest(key).ok_or_else(|| MetaError::corrupt("reference", key))?;
-            let header: ManifestHeader = view.load_required(&view.keys.manifest(id))?;
+            let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(id))?;
             if header.holders > 0 {
                 holders.insert(id, header.holders);
             }
@@ -69,7 +69,7 @@ fn subtract_deleted_holders(view: &StateView<'_>, holders: &mut HashMap<Manifest
     view.scan_back(&range, |key, _| {
         reads_left -= 1;
         let (_, id) = parse_time_and_id(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
-        let header: ManifestHeader = view.load_required(&view.keys.manifest(ManifestId(id)))?;
+        let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(ManifestId(id)))?;
         if matches!(header.kind, ManifestKind::Parts { .. }) {
             view.scan(&view.keys.manifest_pages(ManifestId(id)), reads_left, |key, value| {
                 reads_left -= 1;
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_chunk_is_needed_until_its_object_is_deleted_although_its_reference_stays() {
         let mut rig = GroupRig::with_bucket();
-        let plain = rig.put_chunks("plain", &[5]);
+        let plain = rig.put_chunked_object("plain", &[5]);
         let upload = rig.start_upload("parts");
         let open = rig.start_upload("open");
         let part = rig.upload_part("parts", upload, 1, &[7]);

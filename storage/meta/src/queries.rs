@@ -18,7 +18,7 @@ use crate::schema::{
     KeyRange, MetaCf, parse_bucket_id, parse_event_target, parse_referenced_hash, parse_referring_manifest,
     parse_setting_bucket, parse_setting_kind, parse_time_and_id, parse_trailing_name, parse_user_id,
 };
-use crate::stored::pending::{PendingCounts, PendingWrite};
+use crate::stored::pending::{PendingCounts, StoredPendingWrite};
 use crate::stored::{self, GroupState, StoredRepair, StoredSetting, StoredValue, UploadCount, UploadHandle, UserEpoch};
 use crate::view::StateView;
 use crate::{read, versions};
@@ -84,7 +84,7 @@ pub(crate) fn evaluate_if_cheap<'a>(
 fn evaluate_root_query(view: &StateView<'_>, query: &Query) -> Result<QueryResponse, MetaError> {
     Ok(match query {
         Query::Map => QueryResponse::Map(view.load(&view.keys.cluster_map())?.map(Box::new)),
-        Query::Pressure => QueryResponse::Pressure(view.load(&view.keys.pressure())?.unwrap_or_default()),
+        Query::Pressure => QueryResponse::Pressure(view.load(&view.keys.space_pressure_key())?.unwrap_or_default()),
         Query::UserByAccessKey { access_key } => match view.load(&view.keys.user_by_access_key(access_key))? {
             Some(id) => QueryResponse::User(Some(Box::new(view.load_required(&view.keys.user(id))?))),
             None => QueryResponse::User(None),
@@ -231,8 +231,13 @@ fn evaluate_bucket_query(view: &StateView<'_>, query: &Query) -> Result<QueryRes
             let Some(settings) = view.cached_settings_epoch(*bucket)? else {
                 return Ok(QueryResponse::Object { settings: None, object: None, marker: None });
             };
-            let object =
-                read::read_object(view, ObjectRef::new(*bucket, key), *selector, *requested, clamp_limit(*limit))?;
+            let object = read::load_and_locate_object(
+                view,
+                ObjectRef::new(*bucket, key),
+                *selector,
+                *requested,
+                clamp_limit(*limit),
+            )?;
             let marker = match &object {
                 Some(_) => None,
                 None => versions::find_delete_marker(view, ObjectRef::new(*bucket, key), *selector)?,
@@ -411,8 +416,8 @@ fn load_upload_state(
     upload: UploadId,
 ) -> Result<UploadState, MetaError> {
     let key = key.as_bytes();
-    if let Some(handle) = view.load::<UploadHandle>(&view.keys.upload_handle(bucket, key, upload))? {
-        let record = view.load_required(&view.keys.upload(bucket, key, handle.initiated_ms, upload))?;
+    if let Some(handle) = view.load::<UploadHandle>(&view.keys.upload_initiation_time_key(bucket, key, upload))? {
+        let record = view.load_required(&view.keys.upload_record_key(bucket, key, handle.initiated_ms, upload))?;
         return Ok(UploadState::Open(Box::new(record)));
     }
     let completed = view.load(&view.keys.completed_upload(bucket, key, upload))?;
@@ -446,7 +451,7 @@ fn list_referenced_chunks(
 ) -> Result<QueryResponse, MetaError> {
     let mut hashes = Vec::new();
     let from = after.map_or_else(Vec::new, |after| view.keys.references_to(after).to);
-    let mut iter = view.iter(&view.keys.whole_family(MetaCf::References).starting_at(from))?;
+    let mut iter = view.iter(&view.keys.whole_family_range(MetaCf::References).starting_at(from))?;
     while let Some(key) = iter.key().filter(|_| hashes.len() < limit) {
         let hash = parse_referenced_hash(key).ok_or_else(|| MetaError::corrupt("reference", key))?;
         hashes.push(hash);
@@ -479,7 +484,7 @@ fn list_pending_chunks(view: &StateView<'_>, limit: usize) -> Result<QueryRespon
     let mut entries = Vec::new();
     for generation in [counts.generation.wrapping_sub(1), counts.generation] {
         view.scan(&view.keys.pending_writes(generation), limit - entries.len(), |key, value| {
-            let PendingWrite { hash, known } = stored::decode(value, key)?;
+            let StoredPendingWrite { hash, known } = stored::decode(value, key)?;
             entries.push(RepairEntry { hash, queued_ms: 0, known });
             Ok(())
         })?;
@@ -491,7 +496,7 @@ fn list_queued_repairs(view: &StateView<'_>, limit: usize) -> Result<QueryRespon
     let mut entries = Vec::new();
     view.scan(&view.keys.repair_queue(), limit, |key, _| {
         let (queued_ms, hash) = parse_time_and_id(key).ok_or_else(|| MetaError::corrupt("queued repair", key))?;
-        let entry: StoredRepair = view.load_required(&view.keys.repair_entry(&hash))?;
+        let entry: StoredRepair = view.load_required(&view.keys.repair_entry_key(&hash))?;
         entries.push(RepairEntry { hash, queued_ms, known: entry.known });
         Ok(())
     })?;

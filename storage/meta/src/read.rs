@@ -35,18 +35,20 @@ impl InclusiveSpan {
 }
 
 /// Returns a version of an object and the location of its requested bytes.
-pub(crate) fn read_object(
+pub(crate) fn load_and_locate_object(
     view: &StateView<'_>,
     object: ObjectRef<'_>,
     selector: VersionSelector,
     requested: ByteSelection,
     limit: usize,
 ) -> Result<Option<Box<LocatedObject>>, MetaError> {
-    load_version(view, object, selector)?.map(|record| locate_object(view, record, requested, limit)).transpose()
+    load_non_marker_version(view, object, selector)?
+        .map(|record| with_located_bytes(view, record, requested, limit))
+        .transpose()
 }
 
 /// Returns `record` with the location of its requested bytes.
-pub(crate) fn locate_object(
+pub(crate) fn with_located_bytes(
     view: &StateView<'_>,
     record: VersionRecord,
     requested: ByteSelection,
@@ -75,7 +77,7 @@ pub(crate) fn query_annotations(
     listing: AnnotationListing<'_>,
 ) -> Result<QueryResponse, MetaError> {
     let settings = view.settings_epoch(object.bucket)?;
-    let record = load_version(view, object, selector)?;
+    let record = load_non_marker_version(view, object, selector)?;
     let marker = if record.is_none() { versions::find_delete_marker(view, object, selector)? } else { None };
     list_annotations(view, settings, record, marker, listing)
 }
@@ -109,7 +111,7 @@ pub(crate) fn list_annotations(
 }
 
 /// Loads a version. Returns `None` for a delete marker.
-fn load_version(
+fn load_non_marker_version(
     view: &StateView<'_>,
     object: ObjectRef<'_>,
     selector: VersionSelector,
@@ -156,7 +158,14 @@ fn locate_bytes(
             let spans = if first > last {
                 Vec::new()
             } else {
-                collect_chunk_spans(view, &view.load_required(&view.keys.manifest(*id))?, *id, first, last, limit)?
+                collect_chunk_spans(
+                    view,
+                    &view.load_required(&view.keys.manifest_header_key(*id))?,
+                    *id,
+                    first,
+                    last,
+                    limit,
+                )?
             };
             LocatedBytes::Chunks { spans, first, last, part }
         }
@@ -185,7 +194,7 @@ type PartsIndex = (ManifestId, u16, Vec<(u16, PagePosition)>);
 
 fn load_parts_index(view: &StateView<'_>, body: &StoredBody) -> Result<Option<PartsIndex>, MetaError> {
     let StoredBody::Manifest(id) = body else { return Ok(None) };
-    Ok(match view.load_required::<ManifestHeader>(&view.keys.manifest(*id))?.kind {
+    Ok(match view.load_required::<ManifestHeader>(&view.keys.manifest_header_key(*id))?.kind {
         ManifestKind::Chunks => None,
         ManifestKind::Parts { count, index } => Some((*id, count, index)),
     })
@@ -201,7 +210,7 @@ pub(crate) fn query_object_parts(
 ) -> Result<QueryResponse, MetaError> {
     let settings = view.settings_epoch(object.bucket)?;
     let record = match settings {
-        Some(_) => load_version(view, object, selector)?,
+        Some(_) => load_non_marker_version(view, object, selector)?,
         None => None,
     };
     list_object_parts(view, settings, record, after, limit)
@@ -246,7 +255,7 @@ pub(crate) fn query_chunks(
     offset: u64,
     limit: usize,
 ) -> Result<QueryResponse, MetaError> {
-    let header: Option<ManifestHeader> = view.load(&view.keys.manifest(id))?;
+    let header: Option<ManifestHeader> = view.load(&view.keys.manifest_header_key(id))?;
     Ok(QueryResponse::Chunks(match header.filter(|header| offset < header.size) {
         Some(header) => collect_chunk_spans(view, &header, id, offset, header.size - 1, limit)?,
         None => Vec::new(),

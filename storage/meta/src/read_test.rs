@@ -80,7 +80,7 @@ fn an_empty_object_can_only_be_read_whole() {
 fn ranges_of_a_body_of_several_pages_are_found_from_any_offset() {
     let mut rig = GroupRig::with_bucket();
     let lens: Vec<u32> = (0..1000).map(|index| 1 + index % 7).collect();
-    let id = rig.put_chunks("k", &lens);
+    let id = rig.put_chunked_object("k", &lens);
     let layout = expected_spans(&[(id, lens)]);
     let size = layout.last().map(|span| span.offset + u64::from(span.len)).unwrap();
     for first in (0..size).step_by(61) {
@@ -168,7 +168,7 @@ fn in_full_ten_thousand_parts_are_completed_at_a_linear_cost() {
                 let id = rig.next_manifest_id();
                 part_refs.push(cairn_storage_api::meta::command::CompletedPartRef { number, id });
                 let lens = [MAX_CHUNK_LEN as u32, MIB];
-                rig.envelope(crate::testing::put_part_command("k", upload, number, id, &lens))
+                rig.next_envelope(crate::testing::put_part_command("k", upload, number, id, &lens))
             })
             .collect();
         assert!(rig.apply(envelopes).iter().all(Result::is_ok));
@@ -208,11 +208,11 @@ fn in_full_ten_thousand_parts_are_completed_at_a_linear_cost() {
 fn a_partly_collected_manifest_never_returns_wrong_offsets() {
     let mut rig = GroupRig::with_bucket();
     let lens = vec![10; 600];
-    let id = rig.put_chunks("k", &lens);
+    let id = rig.put_chunked_object("k", &lens);
     let layout = expected_spans(&[(id, lens)]);
     rig.delete_object("k").unwrap();
     for _ in 0..7 {
-        rig.run(Command::CollectGarbage { limit: 100, grace_ms: 0 }).unwrap();
+        rig.apply_command(Command::CollectGarbage { limit: 100, grace_ms: 0 }).unwrap();
         for offset in [0, 990, 1000, 2550, 2560, 5990] {
             let spans = chunks_from(&rig, id, offset, 1000);
             let whole = spans_overlapping(&layout, offset, 6000);
@@ -238,9 +238,9 @@ fn lookups_do_not_step_over_the_tombstones_of_other_objects() {
     let mut deleted = Vec::new();
     for number in 0..DELETED {
         if number == DELETED / 2 {
-            rig.put_chunks("kept", &[MIB, MIB]);
+            rig.put_chunked_object("kept", &[MIB, MIB]);
         }
-        deleted.push(chunk_hash(rig.put_chunks("deleted", &[MIB]), 0));
+        deleted.push(chunk_hash(rig.put_chunked_object("deleted", &[MIB]), 0));
     }
     rig.delete_object("deleted").unwrap();
     rig.now += 1;

@@ -103,7 +103,7 @@ fn list_audits(view: &StateView<'_>) -> Result<Vec<ReplicationAudit>, MetaError>
             }
             let rules = load_replication_config(view, &view.keys, id.bucket)?;
             let QueueAudit { skipped, refused, skips, restored, has_sent, target_site, target_replaced, verified } =
-                view.load(&view.keys.queue_audit(id))?.unwrap_or_default();
+                view.load(&view.keys.queue_audit_key(id))?.unwrap_or_default();
             let disabled = rules.enabled_rules(&destination).next().is_none();
             audits.push(ReplicationAudit {
                 bucket: id.bucket,

@@ -19,7 +19,7 @@ pub(crate) fn find_shareable_chunks(
     id: ManifestId,
     range: &Range<u64>,
 ) -> Result<Option<(ShareableChunks, Vec<ChunkEntry>)>, MetaError> {
-    let header = db.load::<ManifestHeader>(&keys.manifest(id))?;
+    let header = db.load::<ManifestHeader>(&keys.manifest_header_key(id))?;
     let Some(header) = header.filter(|header| header.holders > 0) else { return Ok(None) };
     // The chunk manifests that overlap the range, each with its offsets in the body.
     let mut chunk_manifests = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) fn find_shareable_chunks(
                     let StoredBody::Manifest(child) = entry.body else { continue };
                     let extent = offset..offset.saturating_add(entry.size);
                     if extent == *range {
-                        let child = db.load::<ManifestHeader>(&keys.manifest(child))?;
+                        let child = db.load::<ManifestHeader>(&keys.manifest_header_key(child))?;
                         part = child.and_then(|child| child.digests).map(|digests| (digests, entry.checksum));
                     }
                     if extent.start < range.end && range.start < extent.end {

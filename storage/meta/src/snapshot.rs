@@ -117,7 +117,7 @@ impl SnapshotReader<'_> {
         records: &mut Vec<SnapshotRecord>,
         length: &mut usize,
     ) -> Result<Option<Vec<u8>>, MetaError> {
-        let mut iter = self.view.iter(&self.view.keys.whole_family(cf).starting_at(from))?;
+        let mut iter = self.view.iter(&self.view.keys.whole_family_range(cf).starting_at(from))?;
         while let Some((key, value)) = iter.item() {
             if *length >= TARGET_FRAME_LEN {
                 return Ok(Some(key.to_vec()));
@@ -193,7 +193,7 @@ impl GroupStore {
             keys.applied_marker().bytes,
             stored::encode(&AppliedMarker(Bytes::copy_from_slice(marker)))?,
         );
-        self.delete_generations(&mut batch, 1, Some(new_generation))?;
+        self.add_generation_deletes(&mut batch, 1, Some(new_generation))?;
         let mut generation = self.generation.write();
         self.write_bucket_changes(batch, &sync_write_options())?;
         *generation = new_generation;

@@ -11,18 +11,18 @@ use crate::testing::{BUCKET, GroupRig, dump_records, open_db};
 /// A store with records in every column family.
 fn populated_rig(store: GroupStore) -> GroupRig {
     let mut rig = GroupRig::from_store(store);
-    rig.run(crate::testing::create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(crate::testing::create_bucket_command(BUCKET)).unwrap();
     for place in 0..200 {
         rig.put_bytes(&format!("inline-{place}"), &[7; 9000]);
     }
-    rig.put_chunks("large", &[100; 700]);
+    rig.put_chunked_object("large", &[100; 700]);
     let upload = rig.start_upload("made of parts");
     let parts =
         vec![rig.upload_part("made of parts", upload, 1, &[5, 6]), rig.upload_part("made of parts", upload, 2, &[7])];
     rig.complete_upload("made of parts", upload, parts, 18).unwrap();
     let upload = rig.start_upload("open");
     rig.upload_part("open", upload, 4, &[9]);
-    rig.run(Command::QueueRepair { hashes: vec![[3; 32]], known: Vec::new() }).unwrap();
+    rig.apply_command(Command::QueueRepair { hashes: vec![[3; 32]], known: Vec::new() }).unwrap();
     rig.set_setting(BucketSetting::Policy, Some(&[7; MAX_SETTING_LEN])).unwrap();
     rig.set_setting(BucketSetting::Cors, Some(b"cors")).unwrap();
     rig.set_setting(BucketSetting::Cors, None).unwrap();
@@ -75,7 +75,7 @@ fn an_installed_snapshot_is_the_state_that_was_read() {
     assert_eq!(again.applied_marker().as_deref(), Some(&b"second"[..]));
     check_invariants(&again);
     let view = again.view();
-    assert!(view.keys.whole_family(MetaCf::Current).from.ends_with(&3u32.to_be_bytes()));
+    assert!(view.keys.whole_family_range(MetaCf::Current).from.ends_with(&3u32.to_be_bytes()));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_truncated_or_altered_snapshot_leaves_the_old_state() {
     let (_dir, rig, other) = source_and_target();
     let whole = snapshot_frames(&rig.store);
     let mut target = GroupRig::from_store(other);
-    target.run(crate::testing::create_bucket_command(BUCKET)).unwrap();
+    target.apply_command(crate::testing::create_bucket_command(BUCKET)).unwrap();
     target.put_bytes("mine", b"mine");
     let before = dump_records(&target.store);
 
@@ -128,7 +128,7 @@ fn an_install_interrupted_by_a_crash_is_cleared_at_the_next_start() {
     assert!(
         MetaCf::ALL
             .into_iter()
-            .all(|cf| overlay.is_range_empty(&KeyBuilder::new(GroupId(3), 2).whole_family(cf)).unwrap())
+            .all(|cf| overlay.is_range_empty(&KeyBuilder::new(GroupId(3), 2).whole_family_range(cf)).unwrap())
     );
 }
 
@@ -146,7 +146,7 @@ fn a_wiped_group_is_as_new_and_its_neighbours_stay() {
     let after: Vec<_> = neighbours.iter().map(|rig| dump_records(&rig.store)).collect();
     assert_eq!(before, after);
 
-    rig.run(crate::testing::create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(crate::testing::create_bucket_command(BUCKET)).unwrap();
     rig.put_bytes("again", b"again");
     assert_eq!(rig.list_keys(), ["again"]);
 }
@@ -197,7 +197,7 @@ fn a_snapshot_of_the_root_group_includes_all_iam_data() {
         attach(PolicyHolderName::User(ann)),
         attach(PolicyHolderName::Group(staff)),
     ] {
-        rig.run(Command::Root(command)).unwrap();
+        rig.apply_command(Command::Root(command)).unwrap();
     }
 
     other.install_snapshot(stream(&snapshot_frames(&rig.store)), &rig.store.applied_marker().unwrap()).unwrap();

@@ -22,18 +22,18 @@ impl SyntheticLoad {
     /// Returns the log entry that creates the bucket. It must be applied before all others.
     pub fn create_bucket_batch(&mut self) -> CommandBatch {
         let bucket = BucketRecord::new(self.bucket, format!("load-{}", self.bucket), UserId([1; 16]));
-        let envelopes = vec![self.envelope(Command::CreateBucket { bucket })];
+        let envelopes = vec![self.next_envelope(Command::CreateBucket { bucket })];
         CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
     /// Returns an entry of `count` puts of `len` bytes each, at most 16 KiB. Every tenth overwrites an earlier key.
     pub fn inline_put_batch(&mut self, count: usize, len: usize) -> CommandBatch {
         self.time_ms += 1;
-        let envelopes = (0..count).map(|_| self.inline_put(len.min(MAX_INLINE_LEN))).collect();
+        let envelopes = (0..count).map(|_| self.next_inline_put_envelope(len.min(MAX_INLINE_LEN))).collect();
         CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
-    fn inline_put(&mut self, len: usize) -> CommandEnvelope {
+    fn next_inline_put_envelope(&mut self, len: usize) -> CommandEnvelope {
         let sequence = self.next_number;
         let random = self.derive_random(sequence);
         let key = if sequence % 10 == 9 { self.derive_random(random % sequence) } else { random };
@@ -47,18 +47,18 @@ impl SyntheticLoad {
                 NewBody::Inline { id: ManifestId(id), bytes: words.take(len).collect::<Bytes>() }
             }
         };
-        self.put_envelope(format!("{:02x}/{key:016x}", key % 256), len as u64, id, body)
+        self.next_put_envelope(format!("{:02x}/{key:016x}", key % 256), len as u64, id, body)
     }
 
     /// Returns a log entry of `count` puts of objects of 64 MiB in eight chunks, under ten prefixes; see
     /// [`SyntheticLoad::object_key`].
     pub fn chunked_put_batch(&mut self, count: usize) -> CommandBatch {
         self.time_ms += 1;
-        let envelopes = (0..count).map(|_| self.chunked_put()).collect();
+        let envelopes = (0..count).map(|_| self.next_chunked_put_envelope()).collect();
         CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
-    fn chunked_put(&mut self) -> CommandEnvelope {
+    fn next_chunked_put_envelope(&mut self) -> CommandEnvelope {
         let sequence = self.next_number;
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.seed.to_be_bytes());
@@ -80,10 +80,10 @@ impl SyntheticLoad {
             round: 0,
             is_pending: false,
         };
-        self.put_envelope(self.object_key(sequence), 64 << 20, id, body)
+        self.next_put_envelope(self.object_key(sequence), 64 << 20, id, body)
     }
 
-    fn put_envelope(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> CommandEnvelope {
+    fn next_put_envelope(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> CommandEnvelope {
         let attributes = ObjectAttributes {
             content_type: Some("application/octet-stream".to_owned()),
             ..ObjectAttributes::default()
@@ -92,7 +92,7 @@ impl SyntheticLoad {
         let condition = WriteCondition::Always;
         let owner = UserId([1; 16]);
         let etag = ETag { md5, parts: None };
-        self.envelope(Command::PutObject {
+        self.next_envelope(Command::PutObject {
             bucket,
             key,
             condition,
@@ -111,7 +111,7 @@ impl SyntheticLoad {
         format!("prefix-{}/{random:016x}", random % 10)
     }
 
-    fn envelope(&mut self, command: Command) -> CommandEnvelope {
+    fn next_envelope(&mut self, command: Command) -> CommandEnvelope {
         self.next_number += 1;
         CommandEnvelope {
             operation: OperationId { issued_ms: self.time_ms, random: self.derive_random(!self.next_number) },

@@ -67,7 +67,7 @@ pub(crate) fn dump_records(store: &GroupStore) -> RecordDump {
     let view = store.view();
     let mut out = RecordDump::new();
     for cf in MetaCf::ALL {
-        view.scan(&view.keys.whole_family(cf), usize::MAX, |key, value| {
+        view.scan(&view.keys.whole_family_range(cf), usize::MAX, |key, value| {
             out.insert((cf as u8, key[KEY_PREFIX_LEN..].to_vec()), value.to_vec());
             Ok(())
         })
@@ -94,7 +94,7 @@ impl GroupRig {
     /// Creates a rig whose store already has the bucket [`BUCKET`].
     pub fn with_bucket() -> Self {
         let mut rig = Self::new();
-        rig.run(create_bucket_command(BUCKET)).unwrap();
+        rig.apply_command(create_bucket_command(BUCKET)).unwrap();
         rig
     }
 
@@ -122,13 +122,13 @@ impl GroupRig {
         OperationId { issued_ms: self.now, random: self.next_id }
     }
 
-    pub fn envelope(&mut self, command: Command) -> CommandEnvelope {
+    pub fn next_envelope(&mut self, command: Command) -> CommandEnvelope {
         CommandEnvelope { operation: self.next_operation_id(), command, judged: Vec::new(), author: None }
     }
 
     /// Applies one command, as one entry.
-    pub fn run(&mut self, command: Command) -> Result<CommandOutcome, Rejection> {
-        let envelope = self.envelope(command);
+    pub fn apply_command(&mut self, command: Command) -> Result<CommandOutcome, Rejection> {
+        let envelope = self.next_envelope(command);
         self.apply(vec![envelope]).remove(0)
     }
 
@@ -160,7 +160,7 @@ impl GroupRig {
     }
 
     pub fn put_object(&mut self, key: &str, body: NewBody, size: u64) -> Result<CommandOutcome, Rejection> {
-        self.run(put_command(key, body, size))
+        self.apply_command(put_command(key, body, size))
     }
 
     /// Puts an inline body.
@@ -170,7 +170,7 @@ impl GroupRig {
     }
 
     /// Puts a body made of distinct chunks with these lengths.
-    pub fn put_chunks(&mut self, key: &str, lens: &[u32]) -> ManifestId {
+    pub fn put_chunked_object(&mut self, key: &str, lens: &[u32]) -> ManifestId {
         let id = self.next_manifest_id();
         let (body, size) = chunked_body(id, lens);
         self.put_object(key, body, size).unwrap();
@@ -178,12 +178,12 @@ impl GroupRig {
     }
 
     pub fn delete_object(&mut self, key: &str) -> Result<CommandOutcome, Rejection> {
-        self.run(delete_objects_command(&[key]))
+        self.apply_command(delete_objects_command(&[key]))
     }
 
     /// Sets or removes a bucket setting without an epoch check. Returns the new epoch.
     pub fn set_setting(&mut self, setting: BucketSetting, value: Option<&[u8]>) -> Result<u64, Rejection> {
-        match self.run(setting_command(setting, value)) {
+        match self.apply_command(setting_command(setting, value)) {
             Ok(CommandOutcome::Settings(epoch)) => Ok(epoch),
             Ok(other) => panic!("{other:?}"),
             Err(rejection) => Err(rejection),
@@ -192,14 +192,14 @@ impl GroupRig {
 
     pub fn start_upload(&mut self, key: &str) -> UploadId {
         let upload = self.next_upload_id();
-        self.run(create_upload_command(key, upload)).unwrap();
+        self.apply_command(create_upload_command(key, upload)).unwrap();
         upload
     }
 
     /// Puts a part made of chunks with these lengths, or an empty part if there are none.
     pub fn upload_part(&mut self, key: &str, upload: UploadId, number: u16, lens: &[u32]) -> CompletedPartRef {
         let id = self.next_manifest_id();
-        self.run(put_part_command(key, upload, number, id, lens)).unwrap();
+        self.apply_command(put_part_command(key, upload, number, id, lens)).unwrap();
         CompletedPartRef { number, id }
     }
 
@@ -211,7 +211,7 @@ impl GroupRig {
         size: u64,
     ) -> Result<CommandOutcome, Rejection> {
         let manifest = self.next_manifest_id();
-        self.run(complete_upload_command(key, upload, parts, manifest, size))
+        self.apply_command(complete_upload_command(key, upload, parts, manifest, size))
     }
 
     /// Reads the `requested` bytes of a key's current version.
@@ -274,7 +274,7 @@ impl GroupRig {
         let mut steps = 0;
         loop {
             steps += 1;
-            match self.run(Command::CollectGarbage { limit, grace_ms }).unwrap() {
+            match self.apply_command(Command::CollectGarbage { limit, grace_ms }).unwrap() {
                 CommandOutcome::Progress { taken, more } => {
                     assert!(taken <= limit);
                     if !more {

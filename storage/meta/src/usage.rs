@@ -24,12 +24,9 @@ pub(crate) fn measure_space_usage(view: &StateView<'_>) -> Result<SpaceUsage, Me
     let keys = view.keys;
     let GroupState { statistics, garbage_from_ms, .. } = view.load(&keys.group_state())?.unwrap_or_default();
     let mut usage = SpaceUsage { all_versions: MeasuredBytes::exact(statistics.object_bytes), ..SpaceUsage::default() };
-    usage.old_versions =
-        sum_sizes(
-            view,
-            &keys.whole_family(MetaCf::Versions),
-            |key, value| Ok(decode::<VersionHead>(value, key)?.size),
-        )?;
+    usage.old_versions = sum_sizes(view, &keys.whole_family_range(MetaCf::Versions), |key, value| {
+        Ok(decode::<VersionHead>(value, key)?.size)
+    })?;
     let mut deleted_bytes = 0u64;
     usage.history = sum_sizes(view, &keys.all_histories(), |key, value| {
         let bucket = parse_bucket_id(key).ok_or_else(|| MetaError::corrupt("bucket history", key))?;
@@ -81,7 +78,7 @@ impl GarbageContents {
         if !self.may_read_more() {
             return Ok(());
         }
-        let ManifestHeader { kind, .. } = view.load_required(&view.keys.manifest(id))?;
+        let ManifestHeader { kind, .. } = view.load_required(&view.keys.manifest_header_key(id))?;
         let has_more = view.scan(&view.keys.manifest_pages(id), MAX_GARBAGE_ENTRIES, |key, value| {
             match kind {
                 _ if !self.may_read_more() => {}
@@ -142,7 +139,7 @@ mod tests {
     #[test]
     fn a_shared_chunk_is_garbage_once_and_only_when_no_object_needs_it() {
         let mut rig = GroupRig::with_bucket();
-        let source = rig.put_chunks("source", &[3, 4]);
+        let source = rig.put_chunked_object("source", &[3, 4]);
         let (mut copy, size) = chunked_body(source, &[3]);
         if let NewBody::Chunks { id, .. } = &mut copy {
             *id = rig.next_manifest_id();
@@ -158,7 +155,7 @@ mod tests {
     fn too_many_chunks_give_a_lower_bound() {
         let mut rig = GroupRig::with_bucket();
         for _ in 0..3 {
-            rig.put_chunks("key", &[1; MAX_GARBAGE_ENTRIES]);
+            rig.put_chunked_object("key", &[1; MAX_GARBAGE_ENTRIES]);
         }
         assert_eq!(garbage_usage(&rig), MeasuredBytes { bytes: MAX_GARBAGE_ENTRIES as u64, is_partial: true });
     }
@@ -168,7 +165,7 @@ mod tests {
         let mut rig = GroupRig::with_bucket();
         let bytes = 7 * MAX_RECORDS_PER_KIND as u64;
         for _ in 0..=MAX_RECORDS_PER_KIND {
-            rig.put_chunks("key", &[3, 4]);
+            rig.put_chunked_object("key", &[3, 4]);
         }
         assert_eq!(garbage_usage(&rig), MeasuredBytes::exact(bytes));
         rig.delete_object("key").unwrap();

@@ -27,7 +27,7 @@ pub(crate) fn find_version_key(
     let (is_current, noncurrent_key) = match selector {
         VersionSelector::Current => return Ok(Some(current)),
         VersionSelector::Null => {
-            let null_version: Option<VersionId> = reader.load(&keys.null_version(bucket, key))?;
+            let null_version: Option<VersionId> = reader.load(&keys.null_version_id_key(bucket, key))?;
             match null_version {
                 Some(version) => return Ok(Some(keys.noncurrent_version(bucket, key, version))),
                 None => (reader.load::<VersionHead>(&current)?.is_some_and(|head| head.null), None),
@@ -49,7 +49,7 @@ pub(crate) fn find_delete_marker(
     selector: VersionSelector,
 ) -> Result<Option<DeleteMarker>, MetaError> {
     let head = match selector {
-        VersionSelector::Current if !view.is_versioned(bucket)? => None,
+        VersionSelector::Current if !view.was_ever_versioned(bucket)? => None,
         VersionSelector::Current => {
             let iter = view.iter(&view.keys.noncurrent_for_key(bucket, key.as_bytes()))?;
             let newest = iter.item().map(|(key, value)| stored::decode::<VersionHead>(value, key)).transpose()?;
@@ -177,8 +177,8 @@ pub(crate) fn list_versions_with(
         if let Some(length) = common_prefix_len(&key, params) {
             let prefix = &key[..length];
             entries.push(VersionEntry::CommonPrefix(decode_key_text(prefix, prefix)?));
-            skip_past(&mut current, &prefix_successor(&current_key_for(prefix)));
-            skip_past(&mut noncurrent, &keys.noncurrent_with_prefix(bucket, prefix).to);
+            advance_cursor_to(&mut current, &prefix_successor(&current_key_for(prefix)));
+            advance_cursor_to(&mut noncurrent, &keys.noncurrent_with_prefix(bucket, prefix).to);
             continue;
         }
         let record =
@@ -189,7 +189,7 @@ pub(crate) fn list_versions_with(
     }
 }
 
-fn skip_past(cursor: &mut FamilyCursor<'_>, target: &[u8]) {
+fn advance_cursor_to(cursor: &mut FamilyCursor<'_>, target: &[u8]) {
     if cursor.iter.key().is_some_and(|key| key < target) {
         skip_to(&mut cursor.iter, target);
     }

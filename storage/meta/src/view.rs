@@ -25,7 +25,7 @@ pub(crate) struct CancellableIter<'a> {
 type RawIter<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
 impl<'a> CancellableIter<'a> {
-    fn step(&mut self, step: impl FnOnce(&mut RawIter<'a>)) {
+    fn move_unless_cancelled(&mut self, step: impl FnOnce(&mut RawIter<'a>)) {
         match &mut self.raw {
             Some(raw) if check_cancelled(self.cancelled).is_ok() => step(raw),
             _ => self.raw = None,
@@ -33,15 +33,15 @@ impl<'a> CancellableIter<'a> {
     }
 
     pub(crate) fn next(&mut self) {
-        self.step(RawIter::next);
+        self.move_unless_cancelled(RawIter::next);
     }
 
     pub(crate) fn seek(&mut self, key: impl AsRef<[u8]>) {
-        self.step(|raw| raw.seek(key));
+        self.move_unless_cancelled(|raw| raw.seek(key));
     }
 
     pub(crate) fn seek_for_prev(&mut self, key: impl AsRef<[u8]>) {
-        self.step(|raw| raw.seek_for_prev(key));
+        self.move_unless_cancelled(|raw| raw.seek_for_prev(key));
     }
 
     pub(crate) fn key(&self) -> Option<&[u8]> {
@@ -200,7 +200,7 @@ impl<'a> StateView<'a> {
     }
 
     /// Whether a bucket is or was versioned.
-    pub(crate) fn is_versioned(&self, bucket: BucketId) -> Result<bool, MetaError> {
+    pub(crate) fn was_ever_versioned(&self, bucket: BucketId) -> Result<bool, MetaError> {
         let bucket = self.load(&self.keys.bucket(bucket))?;
         Ok(matches!(bucket, Some(StoredBucket::Present { versioning, .. }) if versioning != Versioning::Unversioned))
     }

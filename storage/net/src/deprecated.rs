@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::ServiceError;
+use cairn_storage_api::client::{RepairService, ServiceError};
 use cairn_storage_api::cluster::diagnosis::ClusterProblem;
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::status::{ClusterOverview, DiskHeartbeatState, LevelReport, NodeHeartbeatState, RefusedNode};
@@ -14,7 +14,7 @@ use cairn_storage_base::types::{
     ClusterGeneration, ClusterId, ClusterLevel, ClusterMap, DiskId, GenerationRelation, GroupId, Incarnation,
     NodeEntry, NodeId, ReplicaId, UnixMillis, UpgradeLevels,
 };
-use http::Method;
+use http::{HeaderMap, Method};
 use rand::Rng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -34,7 +34,7 @@ use crate::wire::beat::{DeltaHeartbeat, HeartbeatDiskCounters, NodeSummary};
 use crate::wire::map_delta::MapFreshness;
 use crate::wire::quic::ResetOnDrop;
 use crate::wire::tls::{ClusterCa, ClusterTlsConfig};
-use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, StaleContextError};
+use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, RpcSigner, StaleContextError};
 
 impl AddressClaim {
     #[deprecated(note = "renamed to `from_view`")]
@@ -250,9 +250,9 @@ impl PeerTable {
         self.reported_leader(group)
     }
 
-    #[deprecated(note = "renamed to `node_reports`")]
+    #[deprecated(note = "renamed to `heartbeat_states`")]
     pub fn news(&self) -> Vec<NodeHeartbeatState> {
-        self.node_reports()
+        self.heartbeat_states()
     }
 
     #[deprecated(note = "renamed to `begin_heartbeat_round`")]
@@ -321,6 +321,21 @@ impl RpcBody {
 }
 
 impl RpcClient {
+    #[deprecated(note = "renamed to `set_cluster_stamp`")]
+    pub fn set_cluster(&self, map: &ClusterMap) {
+        self.set_cluster_stamp(map);
+    }
+
+    #[deprecated(note = "renamed to `repair_service`")]
+    pub fn repair_disk(self: &Arc<Self>, id: DiskId) -> Option<Arc<dyn RepairService>> {
+        self.repair_service(id)
+    }
+
+    #[deprecated(note = "renamed to `disk_address_unless_avoided`")]
+    pub fn responsive_address(&self, disk: DiskId) -> Option<String> {
+        self.disk_address_unless_avoided(disk)
+    }
+
     #[deprecated(note = "renamed to `record_recovered_node`")]
     pub fn note_newer(&self, address: &str) {
         self.record_recovered_node(address);
@@ -527,5 +542,20 @@ impl<S> ResetOnDrop<S> {
     #[deprecated(note = "renamed to `mark_finished`")]
     pub fn finished(self) {
         self.mark_finished();
+    }
+}
+
+impl RpcSigner {
+    #[deprecated(note = "renamed to `add_signature_headers`")]
+    pub fn sign(
+        &self,
+        headers: &mut HeaderMap,
+        method: &Method,
+        target: &str,
+        body: SignedBody<'_>,
+        context: &RpcContext,
+        now: UnixMillis,
+    ) {
+        self.add_signature_headers(headers, method, target, body, context, now);
     }
 }

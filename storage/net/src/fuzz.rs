@@ -234,7 +234,7 @@ fn sample_delta_heartbeat(hello: &FullHeartbeat) -> DeltaHeartbeat {
 }
 
 pub fn message_seeds() -> Vec<Vec<u8>> {
-    fn seed<T: serde::Serialize>(kind: u8, value: &T) -> Vec<u8> {
+    fn encode_seed<T: serde::Serialize>(kind: u8, value: &T) -> Vec<u8> {
         [vec![kind], encode(value).unwrap_or_default()].concat()
     }
     let map = Arc::new(samples::changing_map());
@@ -277,35 +277,38 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     let routes = DiskRoutes { up: vec![DISK], places: vec![place.clone()] };
     let request = MapRequest { known: Some(Epoch(2)), freshness: MapFreshness::Refreshed };
     let mut seeds = vec![
-        seed(0, &RoutingView { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
-        seed(18, &sample_delta_heartbeat(&hello)),
-        seed(19, &ViewRequest { map: request, routes: Some(message_digest(&routes)) }),
-        seed(20, &ViewUpdate { map: MapUpdate::Unchanged, routes: Some(routes) }),
-        seed(22, &vec![PieceRelease { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
-        seed(23, &vec![None, Some(PieceStat { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })]),
-        seed(0, &RoutingView { map, up: vec![DISK], places: vec![place] }),
-        seed(1, &hello),
-        seed(2, &overview),
-        seed(3, &sample_context()),
-        seed(15, &ScanStatus { finished_ms: Some(5), chunks: 300, ..ScanStatus::default() }),
-        seed(4, &ScrubStatus { started_ms: Some(5), finished_ms: None, checked: 6, corrupt: 7, chunks: 300 }),
-        seed(5, &vec![chunk, chunk]),
-        seed(6, &(Some(chunk), 1_000u32)),
-        seed(7, &(Epoch(2), chunk)),
-        seed(8, &vec![None, Some(ChunkCopyStat { len: 8 << 20, stored_ms: 5 })]),
-        seed(9, &vec![ListedChunk { id: chunk, len: 1, touched_ms: 5, condemned_ms: Some(6) }]),
-        seed(14, &"why not"),
-        seed(16, &vec![lookup; 2]),
-        seed(17, &vec![Ok(absent), Err(ServiceError::Busy), Err(ServiceError::Refused("why".to_owned()))]),
+        encode_seed(0, &RoutingView { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
+        encode_seed(18, &sample_delta_heartbeat(&hello)),
+        encode_seed(19, &ViewRequest { map: request, routes: Some(message_digest(&routes)) }),
+        encode_seed(20, &ViewUpdate { map: MapUpdate::Unchanged, routes: Some(routes) }),
+        encode_seed(22, &vec![PieceRelease { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
+        encode_seed(
+            23,
+            &vec![None, Some(PieceStat { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })],
+        ),
+        encode_seed(0, &RoutingView { map, up: vec![DISK], places: vec![place] }),
+        encode_seed(1, &hello),
+        encode_seed(2, &overview),
+        encode_seed(3, &sample_context()),
+        encode_seed(15, &ScanStatus { finished_ms: Some(5), chunks: 300, ..ScanStatus::default() }),
+        encode_seed(4, &ScrubStatus { started_ms: Some(5), finished_ms: None, checked: 6, corrupt: 7, chunks: 300 }),
+        encode_seed(5, &vec![chunk, chunk]),
+        encode_seed(6, &(Some(chunk), 1_000u32)),
+        encode_seed(7, &(Epoch(2), chunk)),
+        encode_seed(8, &vec![None, Some(ChunkCopyStat { len: 8 << 20, stored_ms: 5 })]),
+        encode_seed(9, &vec![ListedChunk { id: chunk, len: 1, touched_ms: 5, condemned_ms: Some(6) }]),
+        encode_seed(14, &"why not"),
+        encode_seed(16, &vec![lookup; 2]),
+        encode_seed(17, &vec![Ok(absent), Err(ServiceError::Busy), Err(ServiceError::Refused("why".to_owned()))]),
     ];
-    seeds.extend(map_updates().iter().map(|update| seed(21, update)));
-    seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
+    seeds.extend(map_updates().iter().map(|update| encode_seed(21, update)));
+    seeds.extend(samples::envelopes().iter().map(|envelope| encode_seed(10, envelope)));
     let results = [samples::results(), level4::results(), level5::results(), level6::results()];
-    seeds.extend(results.iter().flatten().map(|result| seed(11, result)));
+    seeds.extend(results.iter().flatten().map(|result| encode_seed(11, result)));
     let queries = [sample_queries(), level4::queries(), level5::queries(), level6::queries()];
-    seeds.extend(queries.iter().flatten().map(|query| seed(12, query)));
+    seeds.extend(queries.iter().flatten().map(|query| encode_seed(12, query)));
     let responses = [sample_responses(), level4::responses(), level5::responses(), level6::responses()];
-    seeds.extend(responses.iter().flatten().map(|response| seed(13, response)));
+    seeds.extend(responses.iter().flatten().map(|response| encode_seed(13, response)));
     seeds
 }
 
@@ -327,7 +330,7 @@ pub fn wire_proof(data: &[u8]) -> bool {
     let target = "/v1/disks/1/chunks/2?start=0&end=1";
     let context = sample_context();
     let mut headers = HeaderMap::new();
-    RpcSigner::new(&secret, [7; 16]).sign(&mut headers, &method, target, body, &context, NOW_MS);
+    RpcSigner::new(&secret, [7; 16]).add_signature_headers(&mut headers, &method, target, body, &context, NOW_MS);
     let verify = |method: &Method, target: &str, headers: &HeaderMap, now: u64| {
         let claims = RpcVerifier::with_challenge(&secret, [7; 16]).verify(headers, method, target, now)?;
         claims.check_body(body).map(|()| claims.context)

@@ -53,7 +53,7 @@ impl Drop for MdnsAnnouncement {
 }
 
 /// Returns the node addresses currently announced on the LAN. The first call starts listening, so it returns none.
-pub fn discovered_addresses() -> Vec<String> {
+pub fn start_and_list_discovered() -> Vec<String> {
     static DISCOVERED: OnceLock<Mutex<BTreeMap<String, String>>> = OnceLock::new();
     let mut is_first_call = false;
     let discovered = DISCOVERED.get_or_init(|| {

@@ -21,6 +21,11 @@ impl Node {
 }
 
 impl PlannedRecovery {
+    #[deprecated(note = "renamed to `close_disks`")]
+    pub fn close(self) -> BoxFuture<'static, ()> {
+        self.close_disks()
+    }
+
     #[deprecated(note = "renamed to `changes`")]
     pub fn what(&self) -> &RecoveryPlan {
         self.changes()
@@ -33,6 +38,11 @@ impl PlannedRecovery {
 }
 
 impl PlannedSalvage {
+    #[deprecated(note = "renamed to `prepare_salvaged_copies`")]
+    pub fn plan(directories: Vec<PathBuf>) -> BoxFuture<'static, Result<Option<Self>, StartError>> {
+        Self::prepare_salvaged_copies(directories)
+    }
+
     #[deprecated(note = "renamed to `reports`")]
     pub fn what(&self) -> impl Iterator<Item = &SalvageReport> {
         self.reports()

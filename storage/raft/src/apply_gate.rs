@@ -34,7 +34,7 @@ struct ApplyPause {
 
 impl ApplyGate {
     /// Allows the entry at `index` to be applied, or returns the expiry time of the pause that blocks it.
-    pub(crate) fn try_enter(&self, index: u64) -> Result<(), Instant> {
+    pub(crate) fn allow_apply_unless_paused(&self, index: u64) -> Result<(), Instant> {
         let mut state = self.state.lock();
         let mut pauses = state.repair.iter().chain(&state.export);
         if let Some(pause) = pauses.find(|pause| index > pause.limit && Instant::now() < pause.expires_at) {
@@ -48,7 +48,7 @@ impl ApplyGate {
     pub(crate) async fn wait_to_enter(&self, index: u64) {
         loop {
             let changed = self.changed.notified();
-            let Err(expires_at) = self.try_enter(index) else { return };
+            let Err(expires_at) = self.allow_apply_unless_paused(index) else { return };
             let _ = tokio::time::timeout_at(expires_at, changed).await;
         }
     }
@@ -59,17 +59,23 @@ impl ApplyGate {
     pub(super) fn pause_for_repair(&self, holder: u64, limit: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let limit = limit.max(state.last_allowed);
-        self.start_pause(&mut state.repair, ApplyPause { holder, limit, expires_at: Instant::now() + PAUSE_TIMEOUT })
+        self.pause_unless_held_by_other(
+            &mut state.repair,
+            ApplyPause { holder, limit, expires_at: Instant::now() + PAUSE_TIMEOUT },
+        )
     }
 
     /// Starts or renews the pause of an export, as [`Self::pause_for_repair`] does that of a repair.
     pub(crate) fn pause_for_export(&self, holder: u64, limit: u64, timeout: Duration) -> Option<u64> {
         let mut state = self.state.lock();
         let limit = limit.max(state.last_allowed);
-        self.start_pause(&mut state.export, ApplyPause { holder, limit, expires_at: Instant::now() + timeout })
+        self.pause_unless_held_by_other(
+            &mut state.export,
+            ApplyPause { holder, limit, expires_at: Instant::now() + timeout },
+        )
     }
 
-    fn start_pause(&self, slot: &mut Option<ApplyPause>, new: ApplyPause) -> Option<u64> {
+    fn pause_unless_held_by_other(&self, slot: &mut Option<ApplyPause>, new: ApplyPause) -> Option<u64> {
         if slot.as_ref().is_some_and(|pause| pause.holder != new.holder && Instant::now() < pause.expires_at) {
             return None;
         }
@@ -79,7 +85,7 @@ impl ApplyGate {
     }
 
     /// Whether an entry after `index` was allowed to be applied.
-    pub(crate) fn has_passed(&self, index: u64) -> bool {
+    pub(crate) fn has_allowed_entry_after(&self, index: u64) -> bool {
         self.state.lock().last_allowed > index
     }
 
@@ -107,16 +113,16 @@ mod tests {
         let gate = ApplyGate::default();
         gate.wait_to_enter(5).await;
         assert_eq!((gate.pause_for_repair(1, 0), gate.pause_for_repair(2, 0)), (Some(5), None));
-        assert!(gate.try_enter(6).is_err());
+        assert!(gate.allow_apply_unless_paused(6).is_err());
         assert_eq!(gate.pause_for_repair(1, 6), Some(6));
         gate.resume(Some(2));
-        assert!(gate.try_enter(6).is_ok() && gate.try_enter(7).is_err());
+        assert!(gate.allow_apply_unless_paused(6).is_ok() && gate.allow_apply_unless_paused(7).is_err());
         let paused = Instant::now();
         gate.wait_to_enter(7).await;
         assert!(paused.elapsed() >= PAUSE_TIMEOUT);
         assert_eq!(gate.pause_for_repair(2, 0), Some(7));
         gate.resume(Some(2));
-        assert!(gate.try_enter(8).is_ok());
+        assert!(gate.allow_apply_unless_paused(8).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -128,12 +134,16 @@ mod tests {
         assert_eq!(gate.pause_for_export(2, 0, timeout), None);
         gate.resume(Some(1));
         gate.resume_after_export(2);
-        assert!(gate.try_enter(6).is_err() && !gate.has_passed(5));
+        assert!(gate.allow_apply_unless_paused(6).is_err() && !gate.has_allowed_entry_after(5));
         assert_eq!(gate.pause_for_repair(1, 6), Some(6));
         gate.resume_after_export(1);
-        assert!(gate.try_enter(6).is_ok() && gate.try_enter(7).is_err() && gate.has_passed(5));
+        assert!(
+            gate.allow_apply_unless_paused(6).is_ok()
+                && gate.allow_apply_unless_paused(7).is_err()
+                && gate.has_allowed_entry_after(5)
+        );
         assert_eq!(gate.pause_for_export(2, 0, timeout), Some(6));
         gate.resume(None);
-        assert!(gate.try_enter(7).is_ok());
+        assert!(gate.allow_apply_unless_paused(7).is_ok());
     }
 }

@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use crate::{
     DiskDb, DiskDbOpenError, LocalReplicas, MembershipChangeError, PreparedMetadataRepair, ReclaimProgress,
-    ReclaimUrgency, RepairPatch, ReplicaRecord, ReplicaStatus, SpaceLevel, StoppedLocalReplica, UnreadableRange,
-    WriterStatistics,
+    ReclaimUrgency, RepairPatch, ReplicaRecord, ReplicaStartError, ReplicaStatus, SpaceLevel, StoppedLocalReplica,
+    UnreadableRange, WriterStatistics,
 };
 
 /// Whether an error's text mentions damaged data or a deleted data file.
@@ -26,6 +26,31 @@ pub fn is_corruption(error: &str) -> bool {
 }
 
 impl DiskDb {
+    #[deprecated(note = "renamed to `estimate_unflushed_bytes`")]
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.estimate_unflushed_bytes()
+    }
+
+    #[deprecated(note = "renamed to `measure_file_bytes`")]
+    pub fn stored_bytes(&self) -> u64 {
+        self.measure_file_bytes()
+    }
+
+    #[deprecated(note = "renamed to `find_damaged_object_names`")]
+    pub fn damaged_objects(&self) -> Vec<String> {
+        self.find_damaged_object_names()
+    }
+
+    #[deprecated(note = "renamed to `is_space_exhausted`")]
+    pub fn is_exhausted(&self) -> bool {
+        self.is_space_exhausted()
+    }
+
+    #[deprecated(note = "renamed to `refresh_space_exhaustion`")]
+    pub fn measure_space(&self) {
+        self.refresh_space_exhaustion();
+    }
+
     #[deprecated(note = "renamed to `attach_disk_scheduler`")]
     pub fn share_disk(&self, share: &Arc<DiskScheduler>) {
         self.attach_disk_scheduler(share);
@@ -53,7 +78,7 @@ impl DiskDb {
 
     #[deprecated(note = "use `mark_failed`, or `mark_failed_with_kind` for an error of RocksDB")]
     pub fn fail(&self, reason: &str) {
-        self.fail_with_kind(DatabaseErrorKind::from_wrapped_status(reason), reason);
+        self.mark_failed_with_kind(DatabaseErrorKind::from_wrapped_status(reason), reason);
     }
 
     #[deprecated(note = "renamed to `is_compaction_enabled`")]
@@ -111,6 +136,36 @@ impl DiskDbOpenError {
 }
 
 impl LocalReplicas {
+    #[deprecated(note = "renamed to `pause_peers_for_repair`")]
+    pub async fn prepare_repair(
+        &self,
+        db: &Arc<DiskDb>,
+        holes: Vec<UnreadableRange>,
+        may_contact: impl Fn(DiskId) -> bool,
+    ) -> Result<PreparedMetadataRepair, String> {
+        self.pause_peers_for_repair(db, holes, may_contact).await
+    }
+
+    #[deprecated(note = "renamed to `stop_disk_replicas_and_close`")]
+    pub async fn remove_disk(&self, disk: DiskId) {
+        self.stop_disk_replicas_and_close(disk).await;
+    }
+
+    #[deprecated(note = "renamed to `erase_and_retire_replica`")]
+    pub async fn retire_replica(
+        &self,
+        db: Arc<DiskDb>,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> Result<(), ReplicaStartError> {
+        self.erase_and_retire_replica(db, group, replica).await
+    }
+
+    #[deprecated(note = "renamed to `set_members_to_contact`")]
+    pub fn set_members(&self, group: GroupId, members: Vec<(ReplicaId, DiskId)>) {
+        self.set_members_to_contact(group, members);
+    }
+
     #[deprecated(note = "renamed to `transfer_leadership`")]
     pub async fn hand_over(&self, group: GroupId, to: ReplicaId) {
         self.transfer_leadership(group, to).await;
@@ -182,9 +237,9 @@ impl LocalReplicas {
 }
 
 impl PreparedMetadataRepair {
-    #[deprecated(note = "renamed to `fetch_patch`")]
+    #[deprecated(note = "renamed to `fetch_patch_and_resume_peers`")]
     pub async fn fetch(self) -> RepairPatch {
-        self.fetch_patch().await
+        self.fetch_patch_and_resume_peers().await
     }
 }
 

@@ -29,7 +29,7 @@ impl EntryCommandLimit {
     }
 
     /// Applies `commands` commands on this thread, and adjusts the limit.
-    pub(crate) fn measure_apply<T>(&self, commands: usize, apply: impl FnOnce() -> T) -> T {
+    pub(crate) fn run_apply_and_adjust_limit<T>(&self, commands: usize, apply: impl FnOnce() -> T) -> T {
         // The cache depends on the timing of RocksDB's threads, which a seed cannot reproduce.
         if commands == 0 || runtime::is_simulated() {
             return apply();
@@ -38,7 +38,7 @@ impl EntryCommandLimit {
         let started = Instant::now();
         let before = counters.metric(PerfMetric::BlockReadCount);
         let result = apply();
-        self.record_apply(
+        self.adjust_limit_after_apply(
             commands,
             counters.metric(PerfMetric::BlockReadCount).saturating_sub(before),
             started.elapsed(),
@@ -46,7 +46,7 @@ impl EntryCommandLimit {
         result
     }
 
-    fn record_apply(&self, commands: usize, block_reads: u64, elapsed: Duration) {
+    fn adjust_limit_after_apply(&self, commands: usize, block_reads: u64, elapsed: Duration) {
         let reading_us = elapsed.as_micros().min(MAX_READ_TIME.as_micros() * u128::from(block_reads));
         let fitting = (TARGET_APPLY_TIME.as_micros() * commands as u128).checked_div(reading_us);
         let fitting = fitting.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
@@ -63,7 +63,7 @@ mod tests {
     fn only_slow_reads_shrink_entries() {
         let limit = EntryCommandLimit::default();
         let after = |commands, reads, ms| {
-            limit.record_apply(commands, reads, Duration::from_millis(ms));
+            limit.adjust_limit_after_apply(commands, reads, Duration::from_millis(ms));
             limit.max_commands()
         };
         assert_eq!(after(1, 0, 500), usize::MAX, "a busy CPU");

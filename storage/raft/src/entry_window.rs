@@ -48,7 +48,7 @@ impl EntryWindow {
     }
 
     /// Drives the writes until one completes. Returns `None` if there is none. Cancel-safe.
-    pub(crate) async fn wait_for_completion(&mut self) -> Option<()> {
+    pub(crate) async fn wait_for_next_commit(&mut self) -> Option<()> {
         let (size, elapsed) = self.in_flight.next().await?;
         self.in_flight_size.commands -= size.commands;
         self.in_flight_size.bytes -= size.bytes;
@@ -62,8 +62,8 @@ impl EntryWindow {
         while self.in_flight.len() >= self.base_entries {
             match round_trip().and_then(|round_trip| self.extra_entry_due(max_size, round_trip)) {
                 Some(due) if due <= Instant::now() => return,
-                Some(due) => _ = tokio::time::timeout_at(due, self.wait_for_completion()).await,
-                None => _ = self.wait_for_completion().await,
+                Some(due) => _ = tokio::time::timeout_at(due, self.wait_for_next_commit()).await,
+                None => _ = self.wait_for_next_commit().await,
             }
         }
     }
@@ -93,7 +93,7 @@ mod tests {
     const SMALL: EntrySize = EntrySize { commands: 1, bytes: 4096 };
 
     /// Proposes entries as fast as allowed. Returns the most in flight and the longest wait, after a warm-up.
-    async fn saturate(size: EntrySize, round_trip: Duration, work: Duration) -> (usize, Duration) {
+    async fn simulate_saturated_window(size: EntrySize, round_trip: Duration, work: Duration) -> (usize, Duration) {
         let mut window = EntryWindow::new(2);
         let mut max_in_flight = 0;
         let mut longest_wait = Duration::ZERO;
@@ -112,22 +112,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_command_waits_for_a_tenth_of_a_long_round_trip_at_most() {
         for round_trip in [30 * MS, 200 * MS] {
-            let (entries, wait) = saturate(SMALL, round_trip, 3 * MS).await;
+            let (entries, wait) = simulate_saturated_window(SMALL, round_trip, 3 * MS).await;
             assert!(entries <= 18 && wait <= round_trip / 10, "{entries} entries, {wait:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn batches_stay_large_unless_the_network_is_the_limit() {
-        assert_eq!(saturate(SMALL, MS / 2, MS / 4).await.0, 2, "a local network");
-        assert_eq!(saturate(SMALL, 2 * MS, 10 * MS).await.0, 2, "a hard disk");
-        assert_eq!(saturate(SMALL, 30 * MS, 50 * MS).await.0, 2, "a busy CPU");
+        assert_eq!(simulate_saturated_window(SMALL, MS / 2, MS / 4).await.0, 2, "a local network");
+        assert_eq!(simulate_saturated_window(SMALL, 2 * MS, 10 * MS).await.0, 2, "a hard disk");
+        assert_eq!(simulate_saturated_window(SMALL, 30 * MS, 50 * MS).await.0, 2, "a busy CPU");
     }
 
     #[tokio::test(start_paused = true)]
     async fn full_entries_get_no_larger_window() {
         for size in [EntrySize { commands: 1, ..FULL }, EntrySize { bytes: 1, ..FULL }] {
-            assert_eq!(saturate(size, 30 * MS, MS).await.0, 2);
+            assert_eq!(simulate_saturated_window(size, 30 * MS, MS).await.0, 2);
         }
     }
 }

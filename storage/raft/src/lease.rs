@@ -98,16 +98,16 @@ struct LeaseLedger {
     pruned_at: Option<Instant>,
 }
 
-fn is_recent(time: Option<Instant>, now: Instant) -> bool {
+fn is_within_write_cooldown(time: Option<Instant>, now: Instant) -> bool {
     time.is_some_and(|time| now < time + WRITE_COOLDOWN)
 }
 
 impl LeaseLedger {
-    fn begin_round(&self, now: DualClockInstant) -> ReadRoundStart {
+    fn capture_round_start(&self, now: DualClockInstant) -> ReadRoundStart {
         ReadRoundStart { started_at: now, surrenders: self.surrenders }
     }
 
-    fn confirm_round(&mut self, round: ReadRoundStart) {
+    fn renew_lease_from_round(&mut self, round: ReadRoundStart) {
         if round.surrenders == self.surrenders {
             (self.confirmed_at, self.is_renewing) = (Some(round.started_at), false);
         }
@@ -138,9 +138,9 @@ impl LeaseLedger {
     fn grant_key_lease(&mut self, scopes: [u64; 2], now: DualClockInstant) -> Option<Duration> {
         let lease = self.leader_lease_remaining(now)?.min(KEY_LEASE_DURATION);
         let now = now.monotonic;
-        let is_written = |scope: &ScopeState| scope.writers > 0 || is_recent(scope.written_at, now);
-        if !is_recent(self.pruned_at, now) {
-            self.scopes.retain(|_, scope| is_written(scope) || is_recent(scope.leased_until, now));
+        let is_written = |scope: &ScopeState| scope.writers > 0 || is_within_write_cooldown(scope.written_at, now);
+        if !is_within_write_cooldown(self.pruned_at, now) {
+            self.scopes.retain(|_, scope| is_written(scope) || is_within_write_cooldown(scope.leased_until, now));
             self.pruned_at = Some(now);
         }
         let is_full = self.scopes.len() >= MAX_SCOPES;
@@ -226,14 +226,14 @@ impl ReadLeases {
         }
     }
 
-    pub(crate) fn begin_round(&self) -> ReadRoundStart {
-        self.ledger.lock().begin_round(DualClockInstant::now())
+    pub(crate) fn capture_round_start(&self) -> ReadRoundStart {
+        self.ledger.lock().capture_round_start(DualClockInstant::now())
     }
 
     /// Starts or renews the leader lease from the start of `round`, which a majority has confirmed. Does nothing if the
     /// replica gave up its lease during the round.
-    pub(crate) fn confirm_round(&self, round: ReadRoundStart) {
-        self.ledger.lock().confirm_round(round);
+    pub(crate) fn renew_lease_from_round(&self, round: ReadRoundStart) {
+        self.ledger.lock().renew_lease_from_round(round);
     }
 
     /// Returns whether the leader lease is valid. Calls `renew` once when more than half of it has elapsed.
@@ -247,7 +247,7 @@ impl ReadLeases {
     }
 
     /// Ends the leader lease, and waits until all object key leases granted to gateways have expired.
-    pub(crate) async fn relinquish(&self) {
+    pub(crate) async fn relinquish_and_await_expiry(&self) {
         let until = {
             let mut ledger = self.ledger.lock();
             ledger.relinquish().max(ledger.inherited_leases_expiry())

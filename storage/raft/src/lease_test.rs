@@ -81,7 +81,7 @@ fn simulate_term(seed: u64, drift: u32) -> Result<[u32; 2], &'static str> {
             abdicates = !sent.is_empty();
         }
         if ms < end && random.random_ratio(1, 30) {
-            sent.push(LeaseEvent::Heartbeat(ledger.begin_round(leader)));
+            sent.push(LeaseEvent::Heartbeat(ledger.capture_round_start(leader)));
         }
         if !abdicates && random.random_ratio(1, 400) {
             let scope = random.random_range(0..=BUCKET);
@@ -99,13 +99,13 @@ fn simulate_term(seed: u64, drift: u32) -> Result<[u32; 2], &'static str> {
                     promised = follower.monotonic + LEADER_LEASE;
                     sent.push(LeaseEvent::Confirmation(round));
                 }
-                LeaseEvent::Confirmation(round) => ledger.confirm_round(round),
+                LeaseEvent::Confirmation(round) => ledger.renew_lease_from_round(round),
                 LeaseEvent::Query(number, asked) => {
                     let lease = ledger.grant_key_lease([BUCKET, number as u64], leader);
                     sent.extend(lease.map(|lease| LeaseEvent::Reply(number, values[number], asked, lease)));
                 }
                 LeaseEvent::Reply(number, value, asked, lease) => {
-                    cache.insert(&object_query(number), object_result(value), asked, lease)
+                    cache.insert_if_fits(&object_query(number), object_result(value), asked, lease)
                 }
                 LeaseEvent::Apply(scope, _) => {
                     (0..KEYS).filter(|at| [BUCKET, *at as u64].contains(&scope)).for_each(|at| values[at] += 1);
@@ -154,7 +154,7 @@ fn past_the_bound_the_model_finds_stale_reads_of_both_kinds() {
 }
 
 fn try_grant(ledger: &mut LeaseLedger, scope: u64, now: DualClockInstant) -> bool {
-    ledger.confirm_round(ledger.begin_round(now));
+    ledger.renew_lease_from_round(ledger.capture_round_start(now));
     ledger.grant_key_lease([u64::MAX, scope], now).is_some()
 }
 

@@ -101,7 +101,7 @@ impl LogCache {
     }
 
     /// Drops the entries from `index` on.
-    pub(crate) fn truncate(&mut self, index: u64) {
+    pub(crate) fn truncate_from(&mut self, index: u64) {
         while self.next_index() > index && !self.entries.is_empty() {
             if let Some((_, _, charge)) = self.entries.pop_back() {
                 self.bytes -= charge.bytes() as u64;
@@ -113,7 +113,7 @@ impl LogCache {
     }
 
     /// Drops the entries up to `index`, inclusive.
-    pub(crate) fn purge(&mut self, index: u64) {
+    pub(crate) fn purge_through(&mut self, index: u64) {
         while self.first_index <= index && !self.entries.is_empty() {
             self.pop_front();
         }
@@ -186,7 +186,7 @@ impl LogSizeTracker {
     }
 
     /// Records the removal of the entries from `index` on.
-    pub(crate) fn truncate(&mut self, index: u64) {
+    pub(crate) fn record_truncate_from(&mut self, index: u64) {
         while self.marks.back().is_some_and(|mark| mark.index >= index) {
             self.marks.pop_back();
         }
@@ -194,7 +194,7 @@ impl LogSizeTracker {
     }
 
     /// Records the removal of the entries up to and including `index`.
-    pub(crate) fn purge(&mut self, index: u64) {
+    pub(crate) fn record_purge_through(&mut self, index: u64) {
         while let Some(mark) = self.marks.front().filter(|mark| mark.index <= index) {
             self.removed = mark.added;
             self.marks.pop_front();
@@ -208,7 +208,7 @@ impl LogSizeTracker {
     }
 
     /// Returns the highest marked index, up to `max_index`, through which a purge would leave at least `keep_bytes` bytes.
-    pub(crate) fn purge_index(&self, keep_bytes: u64, max_index: u64) -> Option<u64> {
+    pub(crate) fn highest_purgeable_index(&self, keep_bytes: u64, max_index: u64) -> Option<u64> {
         self.marks
             .iter()
             .take_while(|mark| self.added - mark.added >= keep_bytes && mark.index <= max_index)
@@ -229,7 +229,7 @@ mod tests {
         Entry { log_id: LogId::new(LeaderId::new(1, ReplicaId(1)), index), payload: Payload::Blank }
     }
 
-    fn indexes(cache: &LogCache, start: u64, end: u64) -> Vec<u64> {
+    fn cached_indexes(cache: &LogCache, start: u64, end: u64) -> Vec<u64> {
         let mut out = Vec::new();
         cache.copy_entries(start, end, 0, u64::MAX, &mut out);
         out.iter().map(|entry| entry.log_id.index()).collect()
@@ -244,7 +244,7 @@ mod tests {
         cache.evict_excess(Some(7));
         assert_eq!(cache.first_index(), 8);
         cache.evict_excess(Some(14));
-        assert_eq!(indexes(&cache, 12, 100), [12, 13, 14]);
+        assert_eq!(cached_indexes(&cache, 12, 100), [12, 13, 14]);
     }
 
     #[test]
@@ -262,14 +262,14 @@ mod tests {
     fn a_cache_follows_truncation_purge_and_gaps() {
         let mut cache = LogCache::new(1000);
         (0..10).for_each(|index| cache.push(entry(index), 10));
-        cache.truncate(6);
+        cache.truncate_from(6);
         cache.push(entry(6), 10);
-        cache.purge(2);
-        assert_eq!(indexes(&cache, 3, 100), [3, 4, 5, 6]);
-        assert_eq!(indexes(&cache, 4, 6), [4, 5]);
+        cache.purge_through(2);
+        assert_eq!(cached_indexes(&cache, 3, 100), [3, 4, 5, 6]);
+        assert_eq!(cached_indexes(&cache, 4, 6), [4, 5]);
         cache.push(entry(20), 10);
-        assert_eq!((cache.first_index(), indexes(&cache, 20, 30)), (20, vec![20]));
-        cache.purge(25);
+        assert_eq!((cache.first_index(), cached_indexes(&cache, 20, 30)), (20, vec![20]));
+        cache.purge_through(25);
         assert_eq!((cache.first_index(), cache.bytes), (26, 0));
     }
 
@@ -290,13 +290,13 @@ mod tests {
         let mut size = LogSizeTracker::new(64 << 20);
         (0..100).for_each(|index| size.add(index, 512 << 10));
         assert_eq!(size.bytes(), 50 << 20);
-        let index = size.purge_index(20 << 20, u64::MAX).unwrap();
+        let index = size.highest_purgeable_index(20 << 20, u64::MAX).unwrap();
         assert_eq!(index, 59);
-        assert_eq!(size.purge_index(20 << 20, 30), Some(29));
-        assert_eq!(size.purge_index(50 << 20, u64::MAX), None);
-        size.purge(index);
+        assert_eq!(size.highest_purgeable_index(20 << 20, 30), Some(29));
+        assert_eq!(size.highest_purgeable_index(50 << 20, u64::MAX), None);
+        size.record_purge_through(index);
         assert_eq!(size.bytes(), 20 << 20);
-        size.truncate(80);
+        size.record_truncate_from(80);
         assert_eq!(size.bytes(), 10 << 20);
         size.clear();
         assert_eq!(size.bytes(), 0);

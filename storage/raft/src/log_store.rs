@@ -115,7 +115,7 @@ impl RaftLogStore {
             removal_count: 0,
             is_damaged: false,
         };
-        let promised = log_id(keys::LAST_LOG_ID)?;
+        let acknowledged = log_id(keys::LAST_LOG_ID)?;
         let first = state.first_index;
         scan_entries(&db, group, replica, first..u64::MAX, |index, bytes| {
             let expected = next_index(state.last.as_ref());
@@ -132,11 +132,11 @@ impl RaftLogStore {
             Ok(true)
         })?;
         // Start the cache empty, after the last entry, because most stored entries are never read again.
-        state.cache.truncate(next_index(state.last.as_ref()));
-        if state.last != promised {
+        state.cache.truncate_from(next_index(state.last.as_ref()));
+        if state.last != acknowledged {
             let last = next_index(state.last.as_ref());
-            let promised = next_index(promised.as_ref());
-            let why = format_args!("{promised} Raft log entries were acknowledged, but {last} were found on disk");
+            let acknowledged = next_index(acknowledged.as_ref());
+            let why = format_args!("{acknowledged} Raft log entries were acknowledged, but {last} were found on disk");
             return Err(FormatError::new("the log", why).into());
         }
         let shared = SharedLogStore {
@@ -172,7 +172,7 @@ impl RaftLogStore {
         self.shared.state.lock().is_damaged
     }
 
-    pub(crate) fn read_state(&self) -> LogReadState {
+    pub(crate) fn state_for_reads(&self) -> LogReadState {
         let state = self.shared.state.lock();
         let new_vote = state.vote.filter(|_| state.vote_is_new);
         LogReadState { new_vote, committed: state.committed, membership_index: state.membership_index }
@@ -206,18 +206,18 @@ impl RaftLogStore {
 
     /// Returns the last index to purge so that the log shrinks to no less than half of its size and entry limits, or
     /// `None` if no purge is due.
-    pub(crate) fn purge_index(&self, settings: &RaftSettings) -> Option<u64> {
+    pub(crate) fn index_due_for_purge(&self, settings: &RaftSettings) -> Option<u64> {
         let state = self.shared.state.lock();
         let next = next_index(state.last.as_ref());
         let entries = next - next_index(state.purged.as_ref());
         let bytes = state.size.bytes();
         if bytes > 4 * settings.log_bytes {
-            return state.size.purge_index(settings.log_bytes / 2, next);
+            return state.size.highest_purgeable_index(settings.log_bytes / 2, next);
         }
         if bytes <= settings.log_bytes || entries <= settings.log_entries {
             return None;
         }
-        state.size.purge_index(settings.log_bytes / 2, next.saturating_sub(settings.log_entries / 2))
+        state.size.highest_purgeable_index(settings.log_bytes / 2, next.saturating_sub(settings.log_entries / 2))
     }
 
     fn state_key(&self, kind: u8) -> [u8; 13] {
@@ -341,7 +341,7 @@ fn scan_entries(
         let kind = DatabaseErrorKind::from_status(error);
         if db.record_if_damage(kind, error.as_ref()) {
             // The log is rebuilt when the disk is opened again.
-            db.fail_with_kind(kind, error.as_ref());
+            db.mark_failed_with_kind(kind, error.as_ref());
         }
     }
     status.map_err(io::Error::other)
@@ -466,7 +466,7 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
             return Ok(());
         };
         if encoded.iter().any(|(_, entry)| matches!(entry.payload, Payload::Membership(_))) {
-            self.leases().relinquish().await;
+            self.leases().relinquish_and_await_expiry().await;
         }
         let mut changes = Vec::with_capacity(encoded.len() + 2);
         let mut state = self.shared.state.lock();
@@ -489,7 +489,7 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
         self.push_committed_change(&mut state, &mut changes)?;
         let shared = self.shared.clone();
         // Submit under the lock, so that the writer's queue has the same order as the log in memory.
-        self.shared.db.writer().submit(changes, true, move |result| {
+        self.shared.db.writer().enqueue_with_callback(changes, true, move |result| {
             if result.is_ok() {
                 let mut state = shared.state.lock();
                 // The entries may have been truncated in the meantime. Count only those that remain.
@@ -521,8 +521,8 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
                 state.flushed_index.and_then(|flushed| flushed.min(from).checked_sub(u64::from(flushed >= from)));
             state.membership_index = state.membership_index.filter(|index| *index < from);
             state.removal_count += 1;
-            state.cache.truncate(from);
-            state.size.truncate(from);
+            state.cache.truncate_from(from);
+            state.size.record_truncate_from(from);
             self.push_committed_change(&mut state, &mut changes)?;
             self.shared.db.writer().write(changes, true)
         };
@@ -543,14 +543,14 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
             state.purged = Some(log_id);
             state.first_index = index + 1;
             state.removal_count += 1;
-            state.cache.purge(index);
+            state.cache.purge_through(index);
             if next_index(state.last.as_ref()) <= index + 1 {
                 // The purge covers the whole log, as after installing a snapshot that is ahead of it.
                 state.last = Some(log_id);
                 state.size.clear();
                 changes.push(self.last_log_id_change(Some(&log_id))?);
             } else {
-                state.size.purge(index);
+                state.size.record_purge_through(index);
             }
             self.push_committed_change(&mut state, &mut changes)?;
             self.shared.db.writer().write(changes, false)

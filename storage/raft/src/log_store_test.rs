@@ -109,13 +109,13 @@ async fn a_log_survives_a_restart() {
         log.save_committed(Some(log_id(2, 16))).await.unwrap();
         log.purge(log_id(1, 4)).await.unwrap();
         log.save_vote(&vote).await.unwrap();
-        assert!(log.read_state().elected_vote(ReplicaId(1)).is_some());
+        assert!(log.state_for_reads().elected_vote(ReplicaId(1)).is_some());
         db.close();
     }
     let (_db, log) = reopen(dir.path(), 1 << 20);
     let mut log = log.unwrap();
     assert_eq!(log.vote(), Some(vote));
-    assert!(log.read_state().elected_vote(ReplicaId(1)).is_none(), "it was elected in an earlier run");
+    assert!(log.state_for_reads().elected_vote(ReplicaId(1)).is_none(), "it was elected in an earlier run");
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(2, 16)));
     let state = log.get_log_state().await.unwrap();
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(1, 4)), Some(log_id(2, 17))));

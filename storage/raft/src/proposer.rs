@@ -131,7 +131,7 @@ impl Proposer {
     }
 
     /// Queues a command and waits until it is committed and applied. `encoded` is the envelope's encoding.
-    pub(crate) async fn propose(
+    pub(crate) async fn propose_and_await_apply(
         &self,
         envelope: CommandEnvelope,
         encoded: Bytes,
@@ -207,11 +207,12 @@ impl ProposerTask {
         let mut in_flight = EntryWindow::new(self.max_in_flight);
         loop {
             let max_size = EntrySize { commands: self.command_limit(), bytes: self.max_bytes };
-            in_flight.wait_until_ready(max_size, || self.round_trip()).await;
-            let delay = throttle_delay(self.log.size_bytes(), self.log.holds().size_limit(self.log_limit_bytes));
+            in_flight.wait_until_ready(max_size, || self.majority_round_trip_time()).await;
+            let delay =
+                throttle_delay(self.log.size_bytes(), self.log.holds().log_size_limit_for_holds(self.log_limit_bytes));
             if !delay.is_zero() {
                 metrics::counter!("cairn_raft_slowed_total").increment(1);
-                let drain = async { while in_flight.wait_for_completion().await.is_some() {} };
+                let drain = async { while in_flight.wait_for_next_commit().await.is_some() {} };
                 let until = tokio::time::Instant::now() + delay;
                 // Keep completing the entries in flight during the delay.
                 let _ = tokio::time::timeout_at(until, drain).await;
@@ -221,18 +222,18 @@ impl ProposerTask {
                 Some(carried_over) => carried_over,
                 None => tokio::select! {
                     biased;
-                    Some(()) = in_flight.wait_for_completion() => continue,
+                    Some(()) = in_flight.wait_for_next_commit() => continue,
                     first = self.queue.recv() => match first {
                         Some(first) => first,
                         None => break,
                     },
                 },
             };
-            let entry = self.collect_entry(first);
+            let entry = self.take_commands_for_entry(first);
             let size = EntrySize { commands: entry.len(), bytes: entry.iter().map(|next| next.encoded.len()).sum() };
             in_flight.push(size, Self::commit_entry(self.raft.clone(), entry, self.metrics.commit_seconds.clone()));
         }
-        while in_flight.wait_for_completion().await.is_some() {}
+        while in_flight.wait_for_next_commit().await.is_some() {}
     }
 
     fn command_limit(&self) -> usize {
@@ -240,13 +241,13 @@ impl ProposerTask {
     }
 
     /// Returns the network's round-trip time to a majority, if it is known.
-    fn round_trip(&self) -> Option<Duration> {
+    fn majority_round_trip_time(&self) -> Option<Duration> {
         let voters: Vec<_> = self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
-        self.round_trips.to_majority(&voters, tokio::time::Instant::now())
+        self.round_trips.round_trip_to_majority(&voters, tokio::time::Instant::now())
     }
 
     /// Takes queued commands, up to the limits of one entry.
-    fn collect_entry(&mut self, first: QueuedCommand) -> Vec<QueuedCommand> {
+    fn take_commands_for_entry(&mut self, first: QueuedCommand) -> Vec<QueuedCommand> {
         let mut bytes = first.encoded.len();
         let mut entry = vec![first];
         while entry.len() < self.command_limit()

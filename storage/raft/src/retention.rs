@@ -70,12 +70,12 @@ impl LogHolds {
     }
 
     /// Returns the log size at which all holds end. Commands are throttled from half of it.
-    pub(crate) fn size_limit(&self, base_limit: u64) -> u64 {
+    pub(crate) fn log_size_limit_for_holds(&self, base_limit: u64) -> u64 {
         base_limit.saturating_add(self.0.lock().extra_bytes)
     }
 
     /// Whether a receiver has part of a snapshot, and has not caught up yet.
-    pub(crate) fn has_receiver(&self) -> bool {
+    pub(crate) fn has_catching_up_receiver(&self) -> bool {
         self.0.lock().holds.iter().any(|hold| hold.delivered_bytes > 0)
     }
 
@@ -129,7 +129,7 @@ impl LogHoldGuard {
     }
 
     /// Whether the transfer is still worth finishing.
-    pub(crate) fn is_active(&self) -> bool {
+    pub(crate) fn has_recent_progress(&self) -> bool {
         self.with_hold(|hold| hold.progressed_at.elapsed() < SNAPSHOT_STALL_TIMEOUT) == Some(true)
     }
 
@@ -166,7 +166,7 @@ mod tests {
     fn large_hold() -> (Arc<LogHolds>, LogHoldGuard) {
         let holds = Arc::new(LogHolds::default());
         let guard = holds.add_hold(ReplicaId(2), 7);
-        assert!(!holds.has_receiver());
+        assert!(!holds.has_catching_up_receiver());
         guard.record_progress(100 * GIB);
         (holds, guard)
     }
@@ -175,16 +175,16 @@ mod tests {
     async fn the_log_after_a_large_snapshot_is_retained_until_the_receiver_has_it() {
         let (holds, guard) = large_hold();
         assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(0)), Some(7));
-        assert_eq!(holds.size_limit(GIB), 201 * GIB);
+        assert_eq!(holds.log_size_limit_for_holds(GIB), 201 * GIB);
         guard.record_installed();
         drop(guard);
         for matched in [8, 500, 999, 1_000] {
-            assert!(holds.has_receiver());
+            assert!(holds.has_catching_up_receiver());
             tokio::time::advance(SNAPSHOT_STALL_TIMEOUT / 2).await;
             assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(matched)), Some(matched));
         }
         holds.update_and_limit_purge(log_usage(0), &|_| None);
-        assert_eq!((holds.has_receiver(), holds.size_limit(GIB)), (false, GIB));
+        assert_eq!((holds.has_catching_up_receiver(), holds.log_size_limit_for_holds(GIB)), (false, GIB));
     }
 
     #[tokio::test(start_paused = true)]
@@ -202,7 +202,7 @@ mod tests {
                 }
                 tokio::time::advance(stalled).await;
                 assert_eq!(holds.update_and_limit_purge(log, &|_| Some(7)), Some(1_000));
-                assert!(!guard.is_active());
+                assert!(!guard.has_recent_progress());
             }
         }
     }

@@ -49,15 +49,15 @@ impl RoundTripEstimator {
         samples.latest_at = now;
     }
 
-    pub(crate) fn to_follower(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
+    pub(crate) fn round_trip_to_follower(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
         let by_follower = self.0.lock();
         let samples = by_follower.get(&follower).filter(|samples| now - samples.latest_at < MAX_SILENCE)?;
         Some(samples.previous_fastest.min(samples.current_fastest))
     }
 
     /// Returns the round-trip time to the nearest responding majority of `voters`, which include the leader.
-    pub(crate) fn to_majority(&self, voters: &[ReplicaId], now: Instant) -> Option<Duration> {
-        let times: Vec<_> = voters.iter().filter_map(|voter| self.to_follower(*voter, now)).collect();
+    pub(crate) fn round_trip_to_majority(&self, voters: &[ReplicaId], now: Instant) -> Option<Duration> {
+        let times: Vec<_> = voters.iter().filter_map(|voter| self.round_trip_to_follower(*voter, now)).collect();
         let reaches_majority =
             |time: &Duration| times.iter().filter(|other| *other <= time).count() >= voters.len() / 2;
         times.iter().copied().filter(reaches_majority).min()
@@ -79,7 +79,7 @@ mod tests {
         let estimates = [1, 2, 3, 4].map(|step| {
             let now = start + step * SAMPLE_PERIOD / 2;
             times.record(follower, 30 * MS, now);
-            times.to_follower(follower, now).unwrap()
+            times.round_trip_to_follower(follower, now).unwrap()
         });
         assert_eq!(estimates, [MS, MS, MS, 30 * MS]);
     }
@@ -91,8 +91,11 @@ mod tests {
         let voters = [1, 2, 3, 4, 5].map(ReplicaId);
         times.record(voters[1], MS, now);
         times.record(voters[2], 30 * MS, now);
-        assert_eq!([1, 3, 5].map(|count| times.to_majority(&voters[..count], now)), [None, Some(MS), Some(30 * MS)]);
+        assert_eq!(
+            [1, 3, 5].map(|count| times.round_trip_to_majority(&voters[..count], now)),
+            [None, Some(MS), Some(30 * MS)]
+        );
         times.record(voters[2], 30 * MS, now + MAX_SILENCE);
-        assert_eq!(times.to_majority(&voters[..3], now + MAX_SILENCE), Some(30 * MS));
+        assert_eq!(times.round_trip_to_majority(&voters[..3], now + MAX_SILENCE), Some(30 * MS));
     }
 }

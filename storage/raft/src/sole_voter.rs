@@ -122,7 +122,7 @@ pub async fn read_replica_view(
 /// The disk cannot be read.
 pub fn is_below_recovery_floor(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<bool, SoleVoterError> {
     let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
-    let Some(floor) = db.recovery_floor(group, replica).map_err(io_error)? else { return Ok(false) };
+    let Some(floor) = db.load_recovery_floor(group, replica).map_err(io_error)? else { return Ok(false) };
     Ok(RaftLogStore::open(db, group, replica, &RaftSettings::default()).map_err(io_error)?.last_log_id() < Some(floor))
 }
 

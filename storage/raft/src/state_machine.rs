@@ -125,7 +125,7 @@ impl StateMachineAdapter {
     /// Marks the whole disk as failed after a database error, because nothing on it can be trusted any more.
     fn fail_disk_on_disk_error(&self, error: &StoreError) {
         if let StoreError::Disk(why) = error {
-            self.db.fail_with_kind(error.database_error_kind(), &format!("a state machine failed: {why}"));
+            self.db.mark_failed_with_kind(error.database_error_kind(), &format!("a state machine failed: {why}"));
         }
     }
 
@@ -144,7 +144,7 @@ impl StateMachineAdapter {
             .run_blocking(move |store| {
                 let entries: Vec<_> = entries.iter().map(|(index, proposal)| (*index, &**proposal.batch())).collect();
                 let commands = entries.iter().map(|(_, batch)| batch.envelopes.len()).sum();
-                match limit.measure_apply(commands, || db.with_tombstone_count(|| store.apply(&entries, &marker))) {
+                match limit.run_apply_and_adjust_limit(commands, || db.with_tombstone_count(|| store.apply(&entries, &marker))) {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
                     Err(ref error @ StoreError::Disk(ref why))
                         if is_sole_member && db.record_if_damage(error.database_error_kind(), why) =>
@@ -169,7 +169,7 @@ impl StateMachineAdapter {
         self.applied = Some(applied);
         // Update readers first: once a caller gets its response, it may immediately read what it changed.
         self.next_apply_index.send_replace(applied.index() + 1);
-        pending.respond(results);
+        pending.send_results_to_responders(results);
         *pending = ApplyBatch::default();
         Ok(())
     }
@@ -223,7 +223,7 @@ impl ApplyBatch {
         self.responders.len() >= MAX_BATCH_ENTRIES || self.bytes >= MAX_BATCH_BYTES
     }
 
-    fn respond(&mut self, results: Vec<AppliedResults>) {
+    fn send_results_to_responders(&mut self, results: Vec<AppliedResults>) {
         let mut results = results.into_iter();
         for (has_commands, responder) in self.responders.drain(..) {
             let result = if has_commands { results.next().unwrap_or_default() } else { AppliedResults::new() };
@@ -250,7 +250,7 @@ impl RaftStateMachine<RaftTypes> for StateMachineAdapter {
         while let Some(entry) = entries.next().await {
             let entry = entry?;
             let index = entry.0.log_id.index();
-            if self.apply_gate.try_enter(index).is_err() {
+            if self.apply_gate.allow_apply_unless_paused(index).is_err() {
                 self.apply_batch(&mut pending).await?;
                 self.apply_gate.wait_to_enter(index).await;
             }

@@ -52,7 +52,7 @@ impl ToyStore {
         self.db.write(batch).map_err(|error| StoreError::Disk(error.to_string()))
     }
 
-    fn operations(&self) -> Vec<Vec<u8>> {
+    fn scan_operation_ids(&self) -> Vec<Vec<u8>> {
         let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         let prefix = self.key(b'o', b"");
         self.db
@@ -98,13 +98,13 @@ impl StateMachineStore for ToyStore {
                 .collect::<Result<_, _>>()
                 .map(QueryResponse::Referenced),
             Query::Statistics => {
-                let objects = self.operations().len() as u64;
+                let objects = self.scan_operation_ids().len() as u64;
                 Ok(QueryResponse::Statistics(GroupStatistics { objects, ..Default::default() }))
             }
             Query::Backup => {
                 let hold =
                     |id: Vec<u8>| BackupHold { id: u64::from_be_bytes(id.try_into().unwrap()), until_ms: u64::MAX };
-                let holds = self.operations().into_iter().map(hold).collect();
+                let holds = self.scan_operation_ids().into_iter().map(hold).collect();
                 Ok(QueryResponse::Backup(Box::new(BackupStatus { holds, last_completed: None })))
             }
             Query::Users => Err(StoreError::State("a corrupt toy".to_owned())),
@@ -122,7 +122,7 @@ impl StateMachineStore for ToyStore {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
-        let frames = self.operations().chunks(16).map(|chunk| chunk.concat()).collect::<Vec<_>>();
+        let frames = self.scan_operation_ids().chunks(16).map(|chunk| chunk.concat()).collect::<Vec<_>>();
         Ok(Box::new(ToyFrames { marker: self.applied()?, frames: frames.into_iter() }))
     }
 
@@ -283,7 +283,7 @@ impl RaftTestProcess {
     /// Removes a disk, as if it were unplugged.
     pub(crate) async fn remove_disk(&mut self, number: u64) {
         self.dbs.remove(&number);
-        self.replicas.remove_disk(disk(number)).await;
+        self.replicas.stop_disk_replicas_and_close(disk(number)).await;
     }
 
     pub(crate) async fn wait_until(&self, description: &str, condition: impl Fn(&Self) -> bool) {
@@ -322,7 +322,7 @@ impl RaftTestProcess {
     /// Counts the operations in the replica's own store, without going through the leader.
     pub(crate) fn operation_count_on(&self, number: u64) -> u64 {
         let toy = ToyStore { db: self.dbs[&number].database().clone(), group: GROUP };
-        toy.operations().len() as u64
+        toy.scan_operation_ids().len() as u64
     }
 }
 

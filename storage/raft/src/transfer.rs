@@ -40,7 +40,7 @@ pub(crate) struct SpoolProgress {
 }
 
 impl SpoolProgress {
-    pub(crate) fn contains(&self, offset: u64) -> bool {
+    pub(crate) fn has_frame_at(&self, offset: u64) -> bool {
         offset < self.first_missing || self.ahead.contains(&offset)
     }
 }
@@ -108,7 +108,7 @@ impl SnapshotSpool {
 
     /// Writes a frame, unless it has arrived before. After an error, the spool must be dropped. Blocks the thread.
     pub(crate) fn write_frame(&mut self, offset: u64, frame: &[u8]) -> io::Result<()> {
-        if self.progress.contains(offset) {
+        if self.progress.has_frame_at(offset) {
             return Ok(());
         }
         if offset - self.first_missing() > MAX_SNAPSHOT_WINDOW || self.progress.ahead.len() > MAX_FRAMES_AHEAD {
@@ -121,13 +121,13 @@ impl SnapshotSpool {
         self.file.write_all_at(&len.to_le_bytes(), offset)?;
         self.file.write_all_at(frame, offset + FRAME_HEADER_LEN)?;
         if offset == self.first_missing() {
-            self.advance(frame);
+            self.hash_and_count_frame(frame);
         } else {
             self.progress.ahead.insert(offset);
         }
         while self.progress.ahead.remove(&self.progress.first_missing) {
             let next = self.read_frame(self.first_missing())?;
-            self.advance(&next);
+            self.hash_and_count_frame(&next);
         }
         self.unflushed_bytes += spooled_len(frame);
         if self.unflushed_bytes >= SPOOL_STEP_BYTES {
@@ -140,7 +140,7 @@ impl SnapshotSpool {
         Ok(())
     }
 
-    fn advance(&mut self, frame: &[u8]) {
+    fn hash_and_count_frame(&mut self, frame: &[u8]) {
         self.digest.update(frame);
         self.frames += 1;
         self.progress.first_missing += spooled_len(frame);
@@ -155,7 +155,7 @@ impl SnapshotSpool {
     }
 
     /// Verifies the digest and returns a reader for the received frames. Blocks the thread.
-    pub(crate) fn finish(self, digest: [u8; 32]) -> io::Result<ReceivedSnapshot> {
+    pub(crate) fn verify_digest_into_reader(self, digest: [u8; 32]) -> io::Result<ReceivedSnapshot> {
         if self.digest.finish() != digest {
             return Err(io::Error::other("the received snapshot does not match the sender's digest"));
         }
@@ -218,7 +218,7 @@ mod tests {
                 spool.write_frame(offsets[*number], sent[*number]).unwrap();
             }
             assert!(spool.has_frame_count(7, 3) && !spool.has_frame_count(7, 2) && !spool.has_frame_count(8, 3));
-            let mut received = spool.finish(digest.finish()).unwrap();
+            let mut received = spool.verify_digest_into_reader(digest.finish()).unwrap();
             assert!(std::iter::from_fn(|| received.next_frame().unwrap()).eq(sent));
             drop(received);
             assert!(!path.exists());
@@ -232,6 +232,6 @@ mod tests {
         assert!(
             spool.write_frame(MAX_SNAPSHOT_WINDOW + 1, b"far").is_err() && spool.write_frame(u64::MAX, b"far").is_err()
         );
-        assert!(spool.finish([0; 32]).is_err());
+        assert!(spool.verify_digest_into_reader([0; 32]).is_err());
     }
 }

@@ -15,7 +15,7 @@ use cairn_storage_base::types::{GcGrace, GroupId, now_ms};
 
 use crate::group_gauges::GroupGauges;
 use crate::hints::GarbageHintSender;
-use crate::pressure::cached_grace;
+use crate::pressure::cached_gc_grace;
 use crate::step_size::GcBatchSize;
 use crate::{MaintenanceNode, early};
 
@@ -33,22 +33,22 @@ type CollectResult = Result<Result<StepProgress, Rejection>, ServiceError>;
 pub async fn run_garbage_collection(node: Arc<dyn MaintenanceNode>) {
     let hints = GarbageHintSender::default();
     tokio::join!(
-        collect_groups(node.clone(), &hints),
+        collect_garbage_in_led_groups(node.clone(), &hints),
         early::lead_early_collection(&*node, &hints),
-        hints.retry_pending(&*node)
+        hints.retry_pending_forever(&*node)
     );
 }
 
-async fn collect_groups(node: Arc<dyn MaintenanceNode>, hints: &GarbageHintSender) {
+async fn collect_garbage_in_led_groups(node: Arc<dyn MaintenanceNode>, hints: &GarbageHintSender) {
     let mut gauges = GroupGauges::default();
     let mut is_behind = false;
     loop {
         let delay = match is_behind {
             true => COMMAND_DELAY,
             false if early::is_any_disk_nearly_full(&*node) => {
-                cached_grace(&*node).collect_interval().min(FULL_DISK_INTERVAL)
+                cached_gc_grace(&*node).collect_interval().min(FULL_DISK_INTERVAL)
             }
-            false => cached_grace(&*node).collect_interval(),
+            false => cached_gc_grace(&*node).collect_interval(),
         };
         tokio::time::sleep(delay).await;
         is_behind = false;
@@ -58,7 +58,7 @@ async fn collect_groups(node: Arc<dyn MaintenanceNode>, hints: &GarbageHintSende
                 gauges.remove(group);
                 continue;
             }
-            match collect_group(&*node, hints, group, cached_grace(&*node)).await {
+            match collect_garbage_in_group(&*node, hints, group, cached_gc_grace(&*node)).await {
                 Ok(has_more) => is_behind |= has_more,
                 Err(error) => tracing::debug!(%group, %error, "garbage collection failed; will retry"),
             }
@@ -70,7 +70,7 @@ async fn collect_groups(node: Arc<dyn MaintenanceNode>, hints: &GarbageHintSende
 }
 
 /// Runs one round of garbage collection in a Raft group. Returns whether more garbage can be collected right away.
-async fn collect_group(
+async fn collect_garbage_in_group(
     node: &dyn MaintenanceNode,
     hints: &GarbageHintSender,
     group: GroupId,
@@ -83,8 +83,10 @@ async fn collect_group(
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
         drop(node.client().submit(group, Command::SetGrace { grace_ms }).await?);
     }
-    let mut has_more =
-        repeat_until_done(group, |limit| collect_step(node, hints, group, grace.manifest_grace_ms(), limit)).await?;
+    let mut has_more = repeat_until_done(group, |limit| {
+        collect_garbage_step_with_hints(node, hints, group, grace.manifest_grace_ms(), limit)
+    })
+    .await?;
     for bucket in node.client().read(group, queries::SealedBuckets {}).await? {
         has_more |=
             repeat_until_done(group, |limit| node.client().submit(group, commands::PurgeBucket { bucket, limit }))
@@ -94,7 +96,7 @@ async fn collect_group(
 }
 
 /// Sends one garbage collection command, and the hints for the chunks whose references it removes.
-pub(crate) async fn collect_step(
+pub(crate) async fn collect_garbage_step_with_hints(
     node: &dyn MaintenanceNode,
     hints: &GarbageHintSender,
     group: GroupId,

@@ -8,6 +8,11 @@ use futures::future::BoxFuture;
 use crate::{DiskScrubber, RepairLimiter, ScanProgress};
 
 impl DiskScrubber {
+    #[deprecated(note = "renamed to `load_or_create_progress`")]
+    pub fn open(directory: &std::path::Path) -> Self {
+        Self::load_or_create_progress(directory)
+    }
+
     #[deprecated(note = "renamed to `with_metadata_scan`")]
     pub fn with_metadata(
         self,
@@ -16,9 +21,9 @@ impl DiskScrubber {
         self.with_metadata_scan(scan)
     }
 
-    #[deprecated(note = "renamed to `request_round`")]
+    #[deprecated(note = "renamed to `restart_scrub_now`")]
     pub fn start(&self) {
-        self.request_round();
+        self.restart_scrub_now();
     }
 }
 

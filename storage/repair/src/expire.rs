@@ -121,7 +121,9 @@ async fn apply_group_lifecycles(
             calendar,
         };
         let scan_bucket = async {
-            Ok::<_, ServiceError>(scan.scan_versions(versioning, today).await? && scan.abort_expired_uploads().await?)
+            Ok::<_, ServiceError>(
+                scan.apply_rules_to_versions(versioning, today).await? && scan.abort_expired_uploads().await?,
+            )
         };
         match scan_bucket.await {
             Ok(true) => drop(last_scans.insert(bucket, today)),
@@ -145,7 +147,7 @@ struct TaggedExpiration {
 }
 
 /// An object version from a listing.
-struct ListedVersion {
+struct LifecycleCandidate {
     key: String,
     record: Box<VersionRecord>,
     is_latest: bool,
@@ -169,24 +171,24 @@ struct LifecycleScan<'a> {
 impl LifecycleScan<'_> {
     /// Expires and transitions the bucket's object versions, resuming the last scan if it had the same rules. Returns
     /// `false` if the bucket settings changed meanwhile.
-    async fn scan_versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
+    async fn apply_rules_to_versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
         let bookmark = match self.node.client().read(self.group, queries::Bookmark { bucket: self.bucket }).await? {
             Some(bookmark) if bookmark.of.1 == today.1 => bookmark,
-            _ => return self.scan_range(versioning, today, ListFrom::Start, None).await,
+            _ => return self.apply_rules_to_range(versioning, today, ListFrom::Start, None).await,
         };
         tracing::info!(bucket = %self.bucket, "resuming an interrupted lifecycle scan");
         // On a new day the keys before the bookmark are due again. They come second, or scans that are interrupted
         // daily would never reach the last keys. Until then bookmarks keep the old day, which marks those keys as
         // pending.
-        Ok(self.scan_range(versioning, bookmark.of, ListFrom::AfterKey(bookmark.after.clone()), None).await?
+        Ok(self.apply_rules_to_range(versioning, bookmark.of, ListFrom::AfterKey(bookmark.after.clone()), None).await?
             && (bookmark.of == today
-                || self.scan_range(versioning, today, ListFrom::Start, Some(&bookmark.after)).await?))
+                || self.apply_rules_to_range(versioning, today, ListFrom::Start, Some(&bookmark.after)).await?))
     }
 
     /// Scans the object versions from `from` to the last key, or to the page that finishes the key `until`. Saves its
     /// progress in bookmarks labelled with `scan_id`, the scan's day and settings fingerprint. Returns `false` if the bucket
     /// settings changed meanwhile.
-    async fn scan_range(
+    async fn apply_rules_to_range(
         &self,
         versioning: Versioning,
         scan_id: (u64, u64),
@@ -197,7 +199,7 @@ impl LifecycleScan<'_> {
         let mut evaluator = LifecycleEvaluator::new(self.rules, versioning, self.calendar);
         let mut after = None;
         // Hold one version back: only the next one shows whether it is the last of its key.
-        let mut held_back: Option<ListedVersion> = None;
+        let mut held_back: Option<LifecycleCandidate> = None;
         loop {
             let bucket = self.bucket;
             let prefix = prefix.to_owned();
@@ -207,14 +209,14 @@ impl LifecycleScan<'_> {
             let mut expired = Vec::new();
             let mut tagged = Vec::new();
             let mut transitions = Vec::new();
-            let mut decide = |ListedVersion { key, record, is_latest }: ListedVersion, is_last| {
+            let mut decide = |LifecycleCandidate { key, record, is_latest }: LifecycleCandidate, is_last| {
                 let classes = evaluator.due_transitions(&key, &record, is_latest);
                 if !classes.is_empty() {
                     transitions.push(self.transition_version(key.clone(), record.clone(), classes));
                 }
                 let expiration = evaluator.evaluate_next(&key, &record, is_latest, is_last);
                 let Some(DueExpiration { which, tags }) = expiration else { return };
-                let target = delete_target(key, &record, which);
+                let target = build_delete_target(key, &record, which);
                 match tags.is_empty() {
                     true => expired.push((target, which)),
                     false => tagged.push(TaggedExpiration {
@@ -228,7 +230,7 @@ impl LifecycleScan<'_> {
             let mut last_complete_key = None;
             for entry in entries {
                 let VersionEntry::Version { key, record, is_latest } = entry else { continue };
-                if let Some(previous) = held_back.replace(ListedVersion { key, record, is_latest }) {
+                if let Some(previous) = held_back.replace(LifecycleCandidate { key, record, is_latest }) {
                     let is_last = held_back.as_ref().is_some_and(|next| next.key != previous.key);
                     if is_last {
                         last_complete_key = Some(previous.key.clone());
@@ -242,7 +244,7 @@ impl LifecycleScan<'_> {
             {
                 decide(last, true);
             }
-            if !self.delete_versions(expired).await? || !self.delete_tagged(tagged).await? {
+            if !self.delete_versions(expired).await? || !self.expire_if_tags_match(tagged).await? {
                 return Ok(false);
             }
             while !transitions.is_empty() {
@@ -289,7 +291,7 @@ impl LifecycleScan<'_> {
 
     /// Expires versions that match a rule's tags. Listings omit tags, so each version is fetched, and its deletion is
     /// conditional on the tags being unchanged.
-    async fn delete_tagged(&self, candidates: Vec<TaggedExpiration>) -> Result<bool, ServiceError> {
+    async fn expire_if_tags_match(&self, candidates: Vec<TaggedExpiration>) -> Result<bool, ServiceError> {
         let bucket = self.bucket;
         let owner = self.owner;
         let mut targets = Vec::new();
@@ -417,7 +419,7 @@ impl LifecycleScan<'_> {
 
 /// Builds the deletion target for a version. The current version is deleted only if it is still the version that was
 /// listed.
-fn delete_target(key: String, record: &VersionRecord, which: VersionSelector) -> DeleteTarget {
+fn build_delete_target(key: String, record: &VersionRecord, which: VersionSelector) -> DeleteTarget {
     match which {
         VersionSelector::Current => DeleteTarget {
             key,

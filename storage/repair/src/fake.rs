@@ -116,7 +116,7 @@ impl FakeRepairNode {
     /// Creates a cluster of five disks, with all copies on the first three.
     pub fn with_one_row() -> Arc<Self> {
         let fake = Self::new(5);
-        fake.change_map(|map| {
+        fake.change_map_and_bump_epoch(|map| {
             (map.epoch, map.layout.epoch, map.layout.copies) =
                 (Epoch(1), Epoch(1), Some(one_row_table(1, &[1, 2, 3], &[])));
             // The shortest `scan_interval`, and a scheduled scan every 84 seconds.
@@ -169,14 +169,14 @@ impl FakeRepairNode {
     pub fn with_ranges(disks: u8, copies: PlacementRow, shards: Option<(ErasureScheme, PlacementRow)>) -> Arc<Self> {
         let table = |row: PlacementRow| Arc::new(PlacementTable::new(vec![row; 256]).unwrap());
         let fake = Self::new(disks);
-        fake.change_map(|map| {
+        fake.change_map_and_bump_epoch(|map| {
             map.layout.copies = Some(table(copies));
             map.layout.shards = shards.map(|(scheme, row)| ShardTable { scheme, table: table(row) });
         });
         fake
     }
 
-    pub fn change_map(&self, change: impl FnOnce(&mut ClusterMap)) {
+    pub fn change_map_and_bump_epoch(&self, change: impl FnOnce(&mut ClusterMap)) {
         let mut map = self.cluster.map.lock();
         let map = Arc::make_mut(&mut *map);
         map.epoch.0 += 1;
@@ -304,7 +304,7 @@ impl FakeRepairDisk {
         })
     }
 
-    fn respond<T: Send + 'static>(
+    fn respond_unless_unresponsive<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&Self) -> T,
     ) -> BoxFuture<'static, Result<T, DiskError>> {
@@ -335,7 +335,10 @@ impl DiskService for FakeRepairDisk {
         self.unreadable.lock().remove(&id);
         self.bad_blocks.lock().remove(&id);
         let io = DiskIo::Write(data.iter().map(Bytes::len).sum());
-        self.after_io_delay(io, self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into()))))
+        self.after_io_delay(
+            io,
+            self.respond_unless_unresponsive(|disk| drop(disk.chunks.lock().insert(id, data.concat().into()))),
+        )
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
@@ -355,7 +358,7 @@ impl DiskService for FakeRepairDisk {
     }
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        self.respond(|disk| ids.iter().map(|id| disk.has_piece(id)).collect())
+        self.respond_unless_unresponsive(|disk| ids.iter().map(|id| disk.has_piece(id)).collect())
     }
 }
 
@@ -365,7 +368,7 @@ impl RangeService for FakeRepairDisk {
         spans: Vec<RangeInclusive<ChunkId>>,
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>> {
-        self.respond(|disk| {
+        self.respond_unless_unresponsive(|disk| {
             let chunks = disk.chunks.lock();
             let pieces = spans.into_iter().flat_map(|span| chunks.range(span)).take(limit as usize);
             let pieces: Vec<_> = pieces.map(|(id, data)| disk.piece_info(*id, data)).collect();
@@ -378,13 +381,13 @@ impl RangeService for FakeRepairDisk {
     fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceStat>>, DiskError>> {
         let is_intact = |id: &ChunkId| !self.bad_blocks.lock().contains_key(id);
         let info = |id: &ChunkId| Some(self.piece_info(*id, self.chunks.lock().get(id).filter(|_| is_intact(id))?));
-        self.respond(|_| ids.iter().map(info).collect())
+        self.respond_unless_unresponsive(|_| ids.iter().map(info).collect())
     }
 
     fn fetch(&self, pieces: Vec<(ChunkId, u32)>) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, DiskError>> {
         self.reads.fetch_add(pieces.len(), Ordering::Relaxed);
         let read = |id| self.chunks.lock().get(id).filter(|_| !self.unreadable.lock().contains(id)).cloned();
-        self.respond(|_| pieces.iter().map(|(id, _)| read(id)).collect())
+        self.respond_unless_unresponsive(|_| pieces.iter().map(|(id, _)| read(id)).collect())
     }
 
     fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
@@ -392,18 +395,20 @@ impl RangeService for FakeRepairDisk {
     }
 
     fn release(&self, pieces: Vec<PieceRelease>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        self.respond(|disk| pieces.iter().map(|piece| disk.chunks.lock().remove(&piece.id).is_some()).collect())
+        self.respond_unless_unresponsive(|disk| {
+            pieces.iter().map(|piece| disk.chunks.lock().remove(&piece.id).is_some()).collect()
+        })
     }
 
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
         let delay = *self.time_per_hint.lock() * ids.len() as u32;
         let hints = ids.into_iter().map(|id| (id, self.referenced.lock().contains(&id.hash)));
-        let response = self.respond(|_| self.hints.lock().extend(hints));
+        let response = self.respond_unless_unresponsive(|_| self.hints.lock().extend(hints));
         tokio::time::sleep(delay).then(|()| response).boxed()
     }
 
     fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {
-        self.respond(|_| RangeReport::default())
+        self.respond_unless_unresponsive(|_| RangeReport::default())
     }
 }
 
@@ -413,12 +418,12 @@ impl RepairService for FakeRepairDisk {
     }
 
     fn list(&self, _: Option<ChunkId>, _: u32) -> BoxFuture<'_, Result<Vec<ListedChunk>, DiskError>> {
-        self.respond(|_| Vec::new())
+        self.respond_unless_unresponsive(|_| Vec::new())
     }
 
     fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<ChunkCopyStat>>, DiskError>> {
         let stat = |data: &Bytes| ChunkCopyStat { len: data.len() as u32, stored_ms: u64::MAX };
-        self.respond(|disk| ids.iter().map(|id| disk.chunks.lock().get(id).map(stat)).collect())
+        self.respond_unless_unresponsive(|disk| ids.iter().map(|id| disk.chunks.lock().get(id).map(stat)).collect())
     }
 
     fn damaged(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<DamagedCopy>>, DiskError>> {
@@ -426,15 +431,15 @@ impl RepairService for FakeRepairDisk {
             let bad_blocks = *self.bad_blocks.lock().get(id)?;
             Some(DamagedCopy { len: self.chunks.lock().get(id)?.len() as u32, bad_blocks })
         };
-        self.respond(|_| ids.iter().map(damaged).collect())
+        self.respond_unless_unresponsive(|_| ids.iter().map(damaged).collect())
     }
 
     fn scrub(&self, _: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>> {
-        self.respond(|_| ScrubStatus::default())
+        self.respond_unless_unresponsive(|_| ScrubStatus::default())
     }
 
     fn walk(&self, _: bool) -> BoxFuture<'_, Result<ScanStatus, DiskError>> {
-        self.respond(|_| ScanStatus::default())
+        self.respond_unless_unresponsive(|_| ScanStatus::default())
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
@@ -442,7 +447,7 @@ impl RepairService for FakeRepairDisk {
         if self.unreadable.lock().contains(&id) {
             return ready(Err(DiskError::Unreadable("a bad sector".to_owned()))).boxed();
         }
-        self.respond(|_| ())
+        self.respond_unless_unresponsive(|_| ())
     }
 
     fn hold(&self, id: ChunkId, _: Epoch) -> BoxFuture<'_, Result<(), DiskError>> {
@@ -460,7 +465,7 @@ impl MaintenanceNode for FakeRepairNode {
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        self.client.repair_disk(id).filter(|_| self.client.is_up(id))
+        self.client.repair_service(id).filter(|_| self.client.is_up(id))
     }
 
     fn has_room(&self, id: DiskId, _: u32) -> bool {

@@ -58,7 +58,7 @@ impl PendingHints {
     }
 
     /// Returns the next hints of a disk, which stay pending.
-    fn next_batch(&self, disk: DiskId) -> Vec<ChunkId> {
+    fn peek_batch(&self, disk: DiskId) -> Vec<ChunkId> {
         self.0.get(&disk).into_iter().flatten().take(RETRY_BATCH_LEN).copied().collect()
     }
 
@@ -98,7 +98,7 @@ impl GarbageHintSender {
     }
 
     /// Delivers pending hints once their disks respond. Runs until cancelled.
-    pub async fn retry_pending(&self, node: &dyn MaintenanceNode) {
+    pub async fn retry_pending_forever(&self, node: &dyn MaintenanceNode) {
         loop {
             if self.pending.lock().0.is_empty() {
                 self.hints_available.notified().await;
@@ -109,7 +109,7 @@ impl GarbageHintSender {
             let disks: Vec<DiskId> = self.pending.lock().0.keys().copied().collect();
             let flush = |disk: DiskId| async move {
                 loop {
-                    let ids = self.pending.lock().next_batch(disk);
+                    let ids = self.pending.lock().peek_batch(disk);
                     if ids.is_empty() || deliver_hints(node, disk, &ids, RETRY_TIMEOUT).await.is_err() {
                         break;
                     }
@@ -131,7 +131,7 @@ fn pieces_by_disk(map: &ClusterMap, group: GroupId, hashes: &[[u8; 32]]) -> Hash
     let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
     for chunk in hashes.iter().map(|hash| ChunkId { group, hash: *hash }) {
         for (form, table) in map.layout.tables() {
-            for (disk, position) in table.row_of(&chunk).holders() {
+            for (disk, position) in table.row_of(&chunk).assigned_and_leaving_disks() {
                 by_disk.entry(disk).or_default().extend(chunk.piece_id(form, position));
             }
         }
@@ -179,7 +179,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = hints.retry_pending(&*fake) => panic!("the task ended"),
+            () = hints.retry_pending_forever(&*fake) => panic!("the task ended"),
             () = observe => assert_eq!((disk.hints.lock().len(), hints.pending.lock().0.len()), (ids.len(), 0)),
         }
     }
@@ -190,7 +190,7 @@ mod tests {
         let mut pending = PendingHints::default();
         let disks = [1, 2, 3].map(|number| DiskId([number; 16]));
         assert_eq!(disks.map(|disk| pending.add_bounded(disk, &ids, 6)), [0, 2, 4]);
-        assert_eq!(disks.map(|disk| pending.next_batch(disk).len()), [2, 2, 2]);
+        assert_eq!(disks.map(|disk| pending.peek_batch(disk).len()), [2, 2, 2]);
         pending.remove(disks[0], &ids);
         assert!(!pending.0.contains_key(&disks[0]) && pending.0.len() == 2);
     }

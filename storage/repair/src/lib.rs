@@ -44,13 +44,13 @@ pub use early::run_early_sweep;
 pub use limiter::RepairLimiter;
 pub use node::MaintenanceNode;
 pub use options::RepairOptions;
-pub use pressure::fetch_grace;
+pub use pressure::refresh_pressure_and_get_grace;
 pub use progress::ScanProgress;
 pub use ranges::{RangeDisk, RangeProgress, audit_all_references, maintain_ranges};
 pub use scan::run_disk_scans;
-pub use scrub::{DiskScrubber, scrub_disk};
+pub use scrub::{DiskScrubber, scrub_disk_until_cancelled};
 
-/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], [`run_early_sweep`], and [`maintain_ranges`] or, under
+/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk_until_cancelled`], [`run_early_sweep`], and [`maintain_ranges`] or, under
 /// rendezvous hashing, [`run_disk_scans`].
 pub fn start_maintenance(node: &Arc<dyn MaintenanceNode>, options: &RepairOptions, shutdown: &CancellationToken) {
     let state = || (node.clone(), options.clone());

@@ -53,7 +53,7 @@ impl RepairLimiter {
     }
 
     /// Creates the window for one task's transfers.
-    pub(crate) fn task_budget(&self) -> RepairTaskBudget<'_> {
+    pub(crate) fn new_task_budget(&self) -> RepairTaskBudget<'_> {
         RepairTaskBudget::new(&self.memory)
     }
 

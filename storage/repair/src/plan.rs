@@ -114,7 +114,7 @@ mod model;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_storage_testing::fixtures::disk;
+    use cairn_storage_testing::fixtures::disk_id;
 
     const GRACE: u64 = 10_000;
     const NOW: UnixMillis = 1_000_000;
@@ -155,28 +155,29 @@ mod tests {
     fn a_queued_chunk_waits_for_an_assigned_disk_that_is_down() {
         let queued_ms = 500_000;
         let work = plan_repair_work(
-            &[(disk(1), present_copy(0)), (disk(2), CopyState::Down), (disk(3), CopyState::Missing)],
-            &[disk(1)],
+            &[(disk_id(1), present_copy(0)), (disk_id(2), CopyState::Down), (disk_id(3), CopyState::Missing)],
+            &[disk_id(1)],
             queued_ms,
         );
-        assert_eq!(work, RepairWork { missing: vec![disk(3)], unverified: vec![], must_wait: true, len: Some(7) });
+        assert_eq!(work, RepairWork { missing: vec![disk_id(3)], unverified: vec![], must_wait: true, len: Some(7) });
     }
 
     #[test]
     fn a_late_copy_is_trusted_and_an_old_unlisted_copy_is_verified() {
         let queued_ms = 500_000;
         let late = plan_repair_work(
-            &[(disk(1), present_copy(queued_ms)), (disk(2), present_copy(queued_ms + 9))],
-            &[disk(1)],
+            &[(disk_id(1), present_copy(queued_ms)), (disk_id(2), present_copy(queued_ms + 9))],
+            &[disk_id(1)],
             queued_ms,
         );
         assert_eq!((late.missing.len(), late.unverified.len(), late.must_wait), (0, 0, false));
-        let old = plan_repair_work(&[(disk(1), present_copy(7)), (disk(2), present_copy(7))], &[disk(1)], queued_ms);
-        assert_eq!(old.unverified, vec![disk(2)]);
+        let old =
+            plan_repair_work(&[(disk_id(1), present_copy(7)), (disk_id(2), present_copy(7))], &[disk_id(1)], queued_ms);
+        assert_eq!(old.unverified, vec![disk_id(2)]);
     }
 
     #[test]
     fn after_a_report_of_damage_even_a_new_copy_is_read() {
-        assert_eq!(plan_repair_work(&[(disk(1), present_copy(500_000))], &[], 500_000).unverified, [disk(1)]);
+        assert_eq!(plan_repair_work(&[(disk_id(1), present_copy(500_000))], &[], 500_000).unverified, [disk_id(1)]);
     }
 }

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns the time within which deleted data is freed, which is shortened while a disk is nearly full. Uses this
 /// node's cached state.
-pub fn cached_grace(node: &dyn MaintenanceNode) -> GcGrace {
+pub fn cached_gc_grace(node: &dyn MaintenanceNode) -> GcGrace {
     let pressure = *node.pressure().lock();
     GcGrace::effective(&node.client().map().settings, &pressure)
 }
@@ -26,10 +26,10 @@ pub fn cached_grace(node: &dyn MaintenanceNode) -> GcGrace {
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn fetch_grace(node: &dyn MaintenanceNode) -> Result<GcGrace, ServiceError> {
+pub async fn refresh_pressure_and_get_grace(node: &dyn MaintenanceNode) -> Result<GcGrace, ServiceError> {
     let pressure = node.client().read(ROOT_GROUP, queries::Pressure {}).await?;
     *node.pressure().lock() = pressure;
-    Ok(cached_grace(node))
+    Ok(cached_gc_grace(node))
 }
 
 pub async fn track_space_pressure(node: Arc<dyn MaintenanceNode>) {
@@ -45,13 +45,13 @@ pub async fn track_space_pressure(node: Arc<dyn MaintenanceNode>) {
 }
 
 async fn refresh_pressure(node: &dyn MaintenanceNode) -> Result<(), ServiceError> {
-    fetch_grace(node).await?;
+    refresh_pressure_and_get_grace(node).await?;
     let pressure = *node.pressure().lock();
     metrics::gauge!("cairn_gc_pressure").set(u8::from(pressure.active));
     if !node.leads(ROOT_GROUP) {
         return Ok(());
     }
-    let overview = node.client().overview().await?;
+    let overview = node.client().fetch_overview().await?;
     let takes_chunks = |disk| overview.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Active);
     let active =
         (overview.nodes.iter().filter(|node_status| node_status.up).flat_map(|node_status| &node_status.disks)).any(
@@ -63,7 +63,7 @@ async fn refresh_pressure(node: &dyn MaintenanceNode) -> Result<(), ServiceError
     if active != pressure.active {
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
         drop(node.client().submit(ROOT_GROUP, Command::Root(change)).await?);
-        let GcGrace(grace_ms) = fetch_grace(node).await?;
+        let GcGrace(grace_ms) = refresh_pressure_and_get_grace(node).await?;
         tracing::warn!(
             active,
             grace_ms,

@@ -62,7 +62,7 @@ impl ScanProgress {
         status.requested == ScanRequestState::Running
     }
 
-    pub(crate) fn add_progress(&self, checked: usize, freed_bytes: u64) {
+    pub(crate) fn add_checked_and_freed(&self, checked: usize, freed_bytes: u64) {
         let mut status = self.status.lock();
         status.checked += checked as u64;
         status.freed_bytes += freed_bytes;

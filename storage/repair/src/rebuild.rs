@@ -21,7 +21,7 @@ pub async fn rebuild_from_damaged_copies(
     let mut sources = Vec::new();
     let mut copies = Vec::new();
     for disk in disks {
-        if let Some(copy) = inspect_copy(&*disk, chunk).await {
+        if let Some(copy) = verify_copy_and_get_damage(&*disk, chunk).await {
             sources.push(disk);
             copies.push(copy);
         }
@@ -48,7 +48,7 @@ pub async fn verify_chunk_hash(chunk: ChunkId, data: Vec<Bytes>) -> Result<Vec<B
 }
 
 /// Returns the length and the known bad blocks of the disk's copy of a chunk, if the disk has a copy.
-async fn inspect_copy(disk: &dyn RepairService, chunk: ChunkId) -> Option<DamagedCopy> {
+async fn verify_copy_and_get_damage(disk: &dyn RepairService, chunk: ChunkId) -> Option<DamagedCopy> {
     if let Some(stat) = disk.stat(vec![chunk]).await.ok()?.pop()? {
         // Verification exposes a copy whose blocks match their checksums and are wrong all the same.
         if !matches!(disk.verify(chunk).await, Err(DiskError::Corrupt)) {

@@ -18,7 +18,7 @@ use cairn_storage_base::{placement, runtime, timer};
 use cairn_storage_chunk::{ChunkStore, StoredPiece};
 
 use crate::plan::copies_before_release;
-use crate::pressure::cached_grace;
+use crate::pressure::cached_gc_grace;
 use crate::sweep::{MAP_PROPAGATION_DELAY, ScanStepError, mark_and_sweep, record_lost_segments};
 use crate::{MaintenanceNode, ScanProgress};
 
@@ -68,7 +68,7 @@ pub async fn run_disk_scans(
         lost_segments: BTreeSet::new(),
     };
     loop {
-        let interval = cached_grace(&*scan.node).scan_interval();
+        let interval = cached_gc_grace(&*scan.node).scan_interval();
         let is_requested = progress.begin_scan();
         metrics::counter!("cairn_full_scans_total").increment(1);
         let started = Instant::now();
@@ -95,7 +95,7 @@ pub async fn run_disk_scans(
         let needs_scan_now = || {
             progress.is_scan_requested()
                 || store.lost_segments().loss_count() != losses
-                || cached_grace(&*node).scan_interval() < interval
+                || cached_gc_grace(&*node).scan_interval() < interval
         };
         let should_interrupt = || {
             needs_scan_now()
@@ -310,7 +310,7 @@ impl DiskScan {
         let now = now_ms();
         let sweep_result = mark_and_sweep(&*self.node, &self.store, &self.progress, group, chunks).await?;
         self.marked_bytes += sweep_result.marked_bytes;
-        self.progress.add_progress(chunks.len(), 0);
+        self.progress.add_checked_and_freed(chunks.len(), 0);
         record_lost_segments(self.disk, &mut self.lost_segments, sweep_result.lost_segments);
         if !check_placement {
             return Ok(());
@@ -324,14 +324,18 @@ impl DiskScan {
             (*id, skip_check || damage.is_some())
         });
         let live = live.collect();
-        self.check_placement(group, live).await
+        self.check_copies_and_hand_over(group, live).await
     }
 
     /// Checks that the assigned disk after this one has a copy of each chunk. Every assigned disk checks its successor,
     /// so any missing copy is found by a disk that has one. A chunk that is not assigned to this disk is checked on all
     /// its assigned disks, and deleted here once they all hold it. `live` pairs each chunk with whether to skip the
     /// check of the next disk.
-    async fn check_placement(&mut self, group: GroupId, live: Vec<(ChunkId, bool)>) -> Result<(), ScanStepError> {
+    async fn check_copies_and_hand_over(
+        &mut self,
+        group: GroupId,
+        live: Vec<(ChunkId, bool)>,
+    ) -> Result<(), ScanStepError> {
         let map = self.node.client().map();
         let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
         let mut misplaced = Vec::new();
@@ -380,7 +384,7 @@ impl DiskScan {
             let is_replaced = !missing.contains(&chunk.hash)
                 && !unknown.contains(&chunk.hash)
                 && assigned.len() >= copies_before_release(&map);
-            if !is_replaced || !self.hand_over(chunk, &assigned, map.epoch).await {
+            if !is_replaced || !self.delete_if_assigned_disks_hold(chunk, &assigned, map.epoch).await {
                 self.misplaced_count += 1;
             }
         }
@@ -398,7 +402,7 @@ impl DiskScan {
 
     /// Deletes a misplaced chunk from this disk once each of its assigned disks has verified and confirmed its own
     /// copy. Returns whether the chunk was deleted.
-    async fn hand_over(&self, chunk: ChunkId, assigned: &[DiskId], epoch: Epoch) -> bool {
+    async fn delete_if_assigned_disks_hold(&self, chunk: ChunkId, assigned: &[DiskId], epoch: Epoch) -> bool {
         let confirmations = assigned.iter().map(|assigned_disk| async {
             let disk_down = || DiskError::Unavailable("the assigned disk went down".to_owned());
             IoPriority::Low.scope(self.node.repair_disk(*assigned_disk).ok_or_else(disk_down)?.hold(chunk, epoch)).await

@@ -147,7 +147,7 @@ async fn a_move_reports_a_copy_that_its_new_disk_cannot_read() {
     let chunk = fixture.put(1, b"on its way").await;
     fixture.node.disk(disk_id(2)).unreadable.lock().insert(chunk);
     let epoch = fixture.node.client().map().epoch;
-    assert!(!fixture.scan.hand_over(chunk, &[disk_id(2)], epoch).await);
+    assert!(!fixture.scan.delete_if_assigned_disks_hold(chunk, &[disk_id(2)], epoch).await);
     assert_eq!(*fixture.node.cluster.queued_as_damaged.lock(), [chunk.hash]);
 }
 
@@ -156,12 +156,14 @@ async fn a_third_copy_is_not_handed_over_while_a_disk_is_out() {
     for (state, is_handed_over) in [(DiskState::Out, false), (DiskState::Removed, true)] {
         let mut fixture = scan_fixture(4);
         let chunk = fixture.put(1, b"in use").await;
-        fixture.node.change_map(|map| (map.disks[0].state, map.disks[3].state) = (DiskState::Draining, state));
+        fixture
+            .node
+            .change_map_and_bump_epoch(|map| (map.disks[0].state, map.disks[3].state) = (DiskState::Draining, state));
         fixture.node.store_piece(2, chunk, "in use");
         fixture.node.store_piece(3, chunk, "in use");
         // Only a handover reads this copy, and reports it.
         fixture.node.disk(disk_id(2)).unreadable.lock().insert(chunk);
-        fixture.scan.check_placement(GroupId(1), vec![(chunk, false)]).await.unwrap();
+        fixture.scan.check_copies_and_hand_over(GroupId(1), vec![(chunk, false)]).await.unwrap();
         assert_eq!(fixture.node.cluster.queued_as_damaged.lock().contains(&chunk.hash), is_handed_over, "{state:?}");
     }
 }

@@ -15,7 +15,7 @@ use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::types::{ChunkId, DiskId, ErasureScheme, StorageForm, UnixMillis, now_ms};
 use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk::{ChunkStat, ChunkStore, DiskOrderCursor, DiskOrderStep};
-use cairn_storage_erasure::locate::{SearchScope, locate_pieces, read_stripe};
+use cairn_storage_erasure::locate::{SearchScope, locate_pieces, read_and_decode_stripe};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,7 @@ type ScanMetadata = dyn Fn() -> BoxFuture<'static, Result<u64, String>> + Send +
 impl DiskScrubber {
     /// Loads the scrub progress saved in `directory`. If the file is unreadable, the disk is treated as new.
     /// Blocks the thread.
-    pub fn open(directory: &std::path::Path) -> Self {
+    pub fn load_or_create_progress(directory: &std::path::Path) -> Self {
         let path = directory.join(PROGRESS_FILE);
         let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         // A new disk's data was just written, so it counts as scrubbed. Save the time, or restarts would postpone
@@ -108,7 +108,7 @@ impl DiskScrubber {
     }
 
     /// Begins a new scrub of the whole disk immediately.
-    pub fn request_round(&self) {
+    pub fn restart_scrub_now(&self) {
         let mut progress = self.progress.lock();
         let finished_ms = progress.finished_ms;
         *progress = ScrubProgress { started_ms: Some(now_ms()), finished_ms, asked: true, ..ScrubProgress::default() };
@@ -137,7 +137,7 @@ impl DiskScrubber {
 }
 
 /// Scrubs the disk until cancelled.
-pub async fn scrub_disk(
+pub async fn scrub_disk_until_cancelled(
     node: Arc<dyn MaintenanceNode>,
     disk: DiskId,
     store: Arc<ChunkStore>,
@@ -216,7 +216,7 @@ pub(crate) async fn has_stripe_mismatch(
     let located = locate_pieces(client, &client.map(), &[chunk], SearchScope::Rows).await.pop().unwrap_or_default();
     let mut shards: Vec<_> = located.pieces_in_form(StorageForm::Shards(scheme)).copied().collect();
     shards.reverse();
-    match read_stripe(client, chunk, scheme, shards).await {
+    match read_and_decode_stripe(client, chunk, scheme, shards).await {
         Ok(_) => {
             metrics::counter!("cairn_scrub_stripes_total", "disk" => disk.to_string()).increment(1);
             false
@@ -303,7 +303,7 @@ async fn scrub_until_save(
             }
             DiskOrderStep::Skipped => (None, 0),
             DiskOrderStep::Finished => {
-                finish_round(disk, scrubber, round_started_ms).await;
+                scan_metadata_and_finish_round(disk, scrubber, round_started_ms).await;
                 return Ok(false);
             }
         };
@@ -332,7 +332,7 @@ async fn scrub_until_save(
 }
 
 /// Scans the disk's metadata, and ends the scrub that began at `round_started_ms`.
-async fn finish_round(disk: DiskId, scrubber: &DiskScrubber, round_started_ms: UnixMillis) {
+async fn scan_metadata_and_finish_round(disk: DiskId, scrubber: &DiskScrubber, round_started_ms: UnixMillis) {
     let damaged_ranges = match &scrubber.scan_metadata {
         Some(scan) => scan().await.unwrap_or_else(|error| {
             tracing::error!(%disk, %error, "the scrub failed to read the metadata");
@@ -376,8 +376,8 @@ mod tests {
             store.put(ChunkId::from_content(GroupId(1), &[number]), vec![Bytes::from(vec![number])]).await.unwrap();
         }
         inject_damage(&disk);
-        let scrubber = DiskScrubber::open(dir.path());
-        scrubber.request_round();
+        let scrubber = DiskScrubber::load_or_create_progress(dir.path());
+        scrubber.restart_scrub_now();
         let round_started_ms = wait_for_round(&scrubber, &store).await;
         let started = Instant::now();
         let mut unreadable_streak = 0;
@@ -426,13 +426,18 @@ mod tests {
             let data = Bytes::from(vec![number; 1 << 20]);
             store.put(ChunkId::from_content(GroupId(1), &data), vec![data]).await.unwrap();
         }
-        let scrubber = DiskScrubber::open(dir.path());
+        let scrubber = DiskScrubber::load_or_create_progress(dir.path());
         scrubber.progress.lock().started_ms = Some(now_ms());
         scrubber.save_progress();
         for is_finished in [false, true] {
-            let run = scrub_disk(node.clone(), disk_id(1), store.clone(), Arc::new(DiskScrubber::open(dir.path())));
+            let run = scrub_disk_until_cancelled(
+                node.clone(),
+                disk_id(1),
+                store.clone(),
+                Arc::new(DiskScrubber::load_or_create_progress(dir.path())),
+            );
             tokio::time::timeout(SAVE_INTERVAL + ERROR_DELAY, run).await.unwrap_err();
-            let saved = DiskScrubber::open(dir.path()).status(0);
+            let saved = DiskScrubber::load_or_create_progress(dir.path()).status(0);
             assert_eq!((saved.started_ms.is_none(), saved.checked == u64::from(CHUNKS)), (is_finished, is_finished));
         }
         store.close().await.unwrap();
@@ -451,18 +456,22 @@ mod tests {
     #[test]
     fn a_scrub_resumes_and_restarts_if_its_file_is_corrupt() {
         let dir = tempfile::tempdir().unwrap();
-        let scrubber = DiskScrubber::open(dir.path());
+        let scrubber = DiskScrubber::load_or_create_progress(dir.path());
         let initial = scrubber.status(7);
         assert_eq!((initial.started_ms, initial.chunks, initial.finished_ms.is_some()), (None, 7, true));
-        assert_eq!(DiskScrubber::open(dir.path()).status(7), initial, "a restart does not put it off");
-        scrubber.request_round();
+        assert_eq!(
+            DiskScrubber::load_or_create_progress(dir.path()).status(7),
+            initial,
+            "a restart does not put it off"
+        );
+        scrubber.restart_scrub_now();
         scrubber.progress.lock().checked = 5;
         scrubber.progress.lock().cursor = Some(DiskOrderCursor::default());
         scrubber.save_progress();
-        let reopened = DiskScrubber::open(dir.path());
+        let reopened = DiskScrubber::load_or_create_progress(dir.path());
         assert_eq!(*reopened.progress.lock(), *scrubber.progress.lock());
         assert!(reopened.progress.lock().asked && reopened.status(7).started_ms.is_some());
         std::fs::write(dir.path().join(PROGRESS_FILE), b"{").unwrap();
-        assert_eq!(DiskScrubber::open(dir.path()).status(7).started_ms, None);
+        assert_eq!(DiskScrubber::load_or_create_progress(dir.path()).status(7).started_ms, None);
     }
 }

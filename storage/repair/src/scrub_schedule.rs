@@ -56,7 +56,7 @@ mod tests {
 
     /// Returns the hours between the ends of the rounds of 52 weeks. `achieved` maps an hour to the fraction of the
     /// planned rate that the scrub gets in it.
-    fn round_intervals(stored: u64, achieved: fn(u64) -> f64) -> Vec<u64> {
+    fn simulate_round_intervals(stored: u64, achieved: fn(u64) -> f64) -> Vec<u64> {
         let mut finished = 0;
         let mut unread = 0u64;
         let mut intervals = Vec::new();
@@ -89,7 +89,7 @@ mod tests {
         ];
         for stored in [1000, TB / 10, TB, 20 * TB, 100 * TB] {
             for achieved in conditions {
-                let intervals = round_intervals(stored, achieved);
+                let intervals = simulate_round_intervals(stored, achieved);
                 assert_eq!(intervals.len(), 13, "{stored}: {intervals:?}");
                 assert!(intervals.iter().all(|hours| *hours <= FOUR_WEEKS_HOURS), "{stored}: {intervals:?}");
             }

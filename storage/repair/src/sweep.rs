@@ -51,7 +51,7 @@ pub async fn mark_and_sweep(
 ) -> Result<SweepResult, ScanStepError> {
     // Read the time before the query, so that a mark that has expired by `now` had also expired at the response.
     let now = now_ms();
-    let (mut referenced, mut grace_ms) = query_references(node, group, pieces).await?;
+    let (mut referenced, mut grace_ms) = query_referenced_and_grace(node, group, pieces).await?;
     if pieces
         .iter()
         .zip(&referenced)
@@ -59,7 +59,7 @@ pub async fn mark_and_sweep(
     {
         // The barrier that `gc_verdict` needs. A rejected command is in the log as well.
         drop(node.client().submit(group, Command::Nothing).await?);
-        (referenced, grace_ms) = query_references(node, group, pieces).await?;
+        (referenced, grace_ms) = query_referenced_and_grace(node, group, pieces).await?;
     }
     let mut to_touch = Vec::new();
     let mut to_mark = Vec::new();
@@ -88,21 +88,22 @@ pub async fn mark_and_sweep(
         store.mark_garbage(to_mark).await?;
     }
     for batch in to_sweep.chunks(MAX_CONCURRENT_DELETES) {
-        let deleted = futures::future::try_join_all(batch.iter().map(|(id, _)| store.sweep_marked(*id, grace_ms)));
+        let deleted =
+            futures::future::try_join_all(batch.iter().map(|(id, _)| store.delete_if_marked_past_grace(*id, grace_ms)));
         for ((_, len), _) in batch.iter().zip(deleted.await?).filter(|(_, deleted)| *deleted) {
             metrics::counter!("cairn_chunks_dropped_total").increment(1);
             // If the file system cannot punch holes, space is freed only with the whole segment, which the chunk store
             // counts itself.
-            progress.add_progress(0, if store.can_punch_holes() { *len } else { 0 });
+            progress.add_checked_and_freed(0, if store.can_punch_holes() { *len } else { 0 });
         }
     }
-    let lost_segments = queue_damaged(node, group, damaged).await?;
+    let lost_segments = queue_repair_of_needed_damaged(node, group, damaged).await?;
     Ok(SweepResult { referenced, marked_bytes, lost_segments })
 }
 
 /// Queries a Raft group for which of `pieces` a manifest references, and for how many milliseconds a piece must stay
 /// marked as garbage before it is deleted.
-async fn query_references(
+async fn query_referenced_and_grace(
     node: &dyn MaintenanceNode,
     group: GroupId,
     pieces: &[StoredPiece],
@@ -117,7 +118,7 @@ async fn query_references(
 /// Queues for repair those chunks in `damaged` that an object or upload still needs, and returns their lost segments.
 /// `damaged` has the hash of each chunk whose piece on this disk is damaged, and its segment if that file was deleted
 /// or truncated. The disk itself forgets corrupt pieces at a restart.
-async fn queue_damaged(
+async fn queue_repair_of_needed_damaged(
     node: &dyn MaintenanceNode,
     group: GroupId,
     damaged: Vec<([u8; 32], Option<u64>)>,

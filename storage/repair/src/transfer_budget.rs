@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     /// Sends chunks over a link that takes `per_chunk` for each, and returns the most that were queued at once.
-    async fn longest_queue(budgets: usize, per_chunk: Duration) -> u32 {
+    async fn simulate_longest_queue(budgets: usize, per_chunk: Duration) -> u32 {
         let node_budget = NodeRepairBudget::new();
         let link = tokio::sync::Mutex::new(());
         let budgets: Vec<_> = (0..budgets).map(|_| RepairTaskBudget::new(&node_budget)).collect();
@@ -130,8 +130,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_task_budget_follows_the_link_and_all_fit_the_node_budget() {
-        assert_eq!(longest_queue(1, Duration::from_millis(50)).await, 16);
-        assert_eq!(longest_queue(20, Duration::from_millis(50)).await, 32);
-        assert!(longest_queue(1, Duration::from_secs(1)).await <= 6);
+        assert_eq!(simulate_longest_queue(1, Duration::from_millis(50)).await, 16);
+        assert_eq!(simulate_longest_queue(20, Duration::from_millis(50)).await, 32);
+        assert!(simulate_longest_queue(1, Duration::from_secs(1)).await <= 6);
     }
 }

@@ -34,7 +34,7 @@ pub fn belongs_in_backup(cf: MetaCf, suffix: &[u8]) -> bool {
         (MetaCf::Operations, _) | (_, []) => false,
         // Only the expiry of a feed would remove this setting.
         (MetaCf::General, [table, .., setting]) if *table == MetaTable::Setting as u8 => {
-            *setting != BucketSetting::Listened.tag()
+            *setting != BucketSetting::Listened.key_byte()
         }
         (MetaCf::General, [table, ..]) => CLUSTER_LOCAL_TABLES.iter().all(|local| *local as u8 != *table),
         _ => true,
@@ -46,7 +46,7 @@ impl KeyBuilder {
         self.table_key(MetaTable::BackupHold, &[])
     }
 
-    pub fn load_progress(&self) -> DbKey {
+    pub fn load_progress_key(&self) -> DbKey {
         self.table_key(MetaTable::Loading, &[])
     }
 

@@ -98,7 +98,7 @@ impl KeyBuilder {
 
     /// The database key that holds the number of shared inline bodies and annotation sets, if there are any. It is in
     /// this table because the overlay caches it.
-    pub fn shared_count(&self) -> DbKey {
+    pub fn shared_count_key(&self) -> DbKey {
         self.table_key(MetaTable::DefaultWindow, &[&[1]])
     }
 
@@ -138,12 +138,12 @@ impl KeyBuilder {
         prefix_range(self.history_record_key(HistoryRecordKind::Gap, bucket, &[&escape_key(prefix)]))
     }
 
-    pub fn activity(&self, bucket: BucketId, tick: u64) -> DbKey {
+    pub fn activity_key(&self, bucket: BucketId, tick: u64) -> DbKey {
         self.history_record_key(HistoryRecordKind::Changes, bucket, &[&tick.to_be_bytes()])
     }
 
     pub fn activity_range(&self, bucket: BucketId, ticks: Range<u64>) -> KeyRange {
-        let [from, to] = [ticks.start, ticks.end].map(|tick| self.activity(bucket, tick).bytes);
+        let [from, to] = [ticks.start, ticks.end].map(|tick| self.activity_key(bucket, tick).bytes);
         KeyRange { cf: MetaCf::General, from, to }
     }
 
@@ -178,7 +178,7 @@ impl KeyBuilder {
         prefix_range(self.snapshot(bucket, ""))
     }
 
-    pub fn snapshot_order(&self, bucket: BucketId, mark: HistoryMark, name: &str) -> DbKey {
+    pub fn snapshot_order_key(&self, bucket: BucketId, mark: HistoryMark, name: &str) -> DbKey {
         self.history_record_key(
             HistoryRecordKind::SnapshotOrder,
             bucket,
@@ -189,7 +189,7 @@ impl KeyBuilder {
     /// The key range of a bucket's snapshots at or before `mark`, newest first.
     pub fn snapshots_until(&self, bucket: BucketId, mark: HistoryMark) -> KeyRange {
         let all = prefix_range(self.history_record_key(HistoryRecordKind::SnapshotOrder, bucket, &[]));
-        all.starting_at(self.snapshot_order(bucket, mark, "").bytes)
+        all.starting_at(self.snapshot_order_key(bucket, mark, "").bytes)
     }
 
     pub fn schedules(&self, bucket: BucketId) -> DbKey {
@@ -217,7 +217,7 @@ pub fn parse_row_mark(raw: &[u8]) -> Option<HistoryMark> {
     Some(HistoryMark::from_number(u128::from_be_bytes(*raw.last_chunk::<MARK_LEN>()?)))
 }
 
-/// Extracts the tick from a database key that [`KeyBuilder::activity`] built.
+/// Extracts the tick from a database key that [`KeyBuilder::activity_key`] built.
 pub fn parse_activity_tick(raw: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(raw.get(BUCKET_PREFIX_LEN..)?.try_into().ok()?))
 }
@@ -228,7 +228,7 @@ pub fn parse_row_index_entry(raw: &[u8]) -> Option<(HistoryMark, &str)> {
     Some((HistoryMark::from_number(u128::from_be_bytes(*mark)), std::str::from_utf8(key).ok()?))
 }
 
-/// Extracts the mark from a database key that [`KeyBuilder::snapshot_order`] built.
+/// Extracts the mark from a database key that [`KeyBuilder::snapshot_order_key`] built.
 pub fn parse_snapshot_order_mark(raw: &[u8]) -> Option<HistoryMark> {
     Some(HistoryMark::from_number(!u128::from_be_bytes(*raw.get(BUCKET_PREFIX_LEN..)?.first_chunk::<MARK_LEN>()?)))
 }

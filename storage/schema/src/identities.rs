@@ -26,7 +26,7 @@ impl KeyBuilder {
         self.table_range(MetaTable::Rights, &[])
     }
 
-    pub fn access_key(&self, access_key: &str) -> DbKey {
+    pub fn access_key_record(&self, access_key: &str) -> DbKey {
         self.table_key(MetaTable::AccessKey, &[access_key.as_bytes()])
     }
 

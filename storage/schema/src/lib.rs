@@ -238,7 +238,7 @@ impl KeyBuilder {
     }
 
     /// The range of all keys of this generation in one column family.
-    pub fn whole_family(&self, cf: MetaCf) -> KeyRange {
+    pub fn whole_family_range(&self, cf: MetaCf) -> KeyRange {
         KeyRange::starting_with(cf, self.prefix.to_vec())
     }
 
@@ -268,7 +268,7 @@ impl KeyBuilder {
     }
 
     pub fn setting(&self, bucket: BucketId, setting: BucketSetting) -> DbKey {
-        self.table_key(MetaTable::Setting, &[&bucket.0.to_be_bytes(), &[setting.tag()]])
+        self.table_key(MetaTable::Setting, &[&bucket.0.to_be_bytes(), &[setting.key_byte()]])
     }
 
     pub fn settings_of(&self, bucket: BucketId) -> KeyRange {
@@ -309,7 +309,7 @@ impl KeyBuilder {
     }
 
     /// The database key that holds the id of an object's null version, if that is noncurrent or a delete marker.
-    pub fn null_version(&self, bucket: BucketId, key: &[u8]) -> DbKey {
+    pub fn null_version_id_key(&self, bucket: BucketId, key: &[u8]) -> DbKey {
         self.table_key(MetaTable::NullVersion, &[&bucket.0.to_be_bytes(), key])
     }
 
@@ -317,7 +317,7 @@ impl KeyBuilder {
         self.build_key(MetaCf::Inline, &[&id.0])
     }
 
-    pub fn manifest(&self, id: ManifestId) -> DbKey {
+    pub fn manifest_header_key(&self, id: ManifestId) -> DbKey {
         self.build_key(MetaCf::Manifests, &[&id.0])
     }
 
@@ -350,12 +350,12 @@ impl KeyBuilder {
     }
 
     /// The database key that holds an upload's initiation time, which is needed to build the key of its record.
-    pub fn upload_handle(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> DbKey {
+    pub fn upload_initiation_time_key(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> DbKey {
         self.table_key(MetaTable::UploadHandle, &[&bucket.0.to_be_bytes(), &escape_key(key), &KEY_END, &upload.0])
     }
 
     /// The database key of an upload's record. These keys sort in listing order.
-    pub fn upload(&self, bucket: BucketId, key: &[u8], initiated: UnixMillis, upload: UploadId) -> DbKey {
+    pub fn upload_record_key(&self, bucket: BucketId, key: &[u8], initiated: UnixMillis, upload: UploadId) -> DbKey {
         let bucket = bucket.0.to_be_bytes();
         self.table_key(MetaTable::Upload, &[&bucket, &escape_key(key), &KEY_END, &initiated.to_be_bytes(), &upload.0])
     }
@@ -371,7 +371,7 @@ impl KeyBuilder {
     }
 
     /// The database key that holds the user against whom an open upload counts.
-    pub fn upload_user(&self, upload: UploadId) -> DbKey {
+    pub fn upload_user_key(&self, upload: UploadId) -> DbKey {
         self.table_key(MetaTable::UploadUser, &[&upload.0])
     }
 
@@ -424,15 +424,15 @@ impl KeyBuilder {
         self.table_key(MetaTable::Rounds, &[])
     }
 
-    pub fn read_hold(&self, manifest: ManifestId) -> DbKey {
+    pub fn read_hold_key(&self, manifest: ManifestId) -> DbKey {
         self.table_key(MetaTable::ReadHold, &[&manifest.0])
     }
 
-    pub fn repair_entry(&self, hash: &[u8; 32]) -> DbKey {
+    pub fn repair_entry_key(&self, hash: &[u8; 32]) -> DbKey {
         self.table_key(MetaTable::Repair, &[hash])
     }
 
-    pub fn repair_order(&self, queued: UnixMillis, hash: &[u8; 32]) -> DbKey {
+    pub fn repair_order_key(&self, queued: UnixMillis, hash: &[u8; 32]) -> DbKey {
         self.table_key(MetaTable::RepairOrder, &[&queued.to_be_bytes(), hash])
     }
 

@@ -54,7 +54,7 @@ impl KeyBuilder {
     }
 
     /// The database key of an entry. These keys sort by object key, and then oldest version first.
-    pub fn queue_entry(&self, queue: ReplicationQueueId, generation: u64, key: &str, version: VersionId) -> DbKey {
+    pub fn queue_entry_key(&self, queue: ReplicationQueueId, generation: u64, key: &str, version: VersionId) -> DbKey {
         let generation = generation.to_be_bytes();
         let key = escape_key(key.as_bytes());
         self.queue_key(queue, &[&[ENTRY_TAG], &generation, &key, &KEY_END, &version_bytes(version)])
@@ -64,7 +64,7 @@ impl KeyBuilder {
         self.queue_key_range(queue, &[&[ENTRY_TAG], &generation.to_be_bytes()])
     }
 
-    pub fn queue_age(&self, queue: ReplicationQueueId, (queued_ms, number): QueueEntryAge) -> DbKey {
+    pub fn queue_age_key(&self, queue: ReplicationQueueId, (queued_ms, number): QueueEntryAge) -> DbKey {
         self.queue_key(queue, &[&[AGE_TAG], &queued_ms.to_be_bytes(), &number.to_be_bytes()])
     }
 
@@ -77,7 +77,7 @@ impl KeyBuilder {
         self.queue_key(queue, &[&[SENT_TAG], &escape_key(key.as_bytes()), &KEY_END, &version_bytes(version)])
     }
 
-    pub fn queue_audit(&self, queue: ReplicationQueueId) -> DbKey {
+    pub fn queue_audit_key(&self, queue: ReplicationQueueId) -> DbKey {
         self.queue_key(queue, &[&[AUDIT_TAG]])
     }
 

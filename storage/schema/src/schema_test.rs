@@ -22,7 +22,7 @@ proptest! {
     #[test]
     fn a_prefix_covers_the_keys_that_start_with_it_and_no_others(key in nasty_key(), prefix in nasty_key()) {
         let bucket = BucketId(3);
-        let upload = KEYS.upload(bucket, key.as_bytes(), 1, UploadId([7; 16])).bytes;
+        let upload = KEYS.upload_record_key(bucket, key.as_bytes(), 1, UploadId([7; 16])).bytes;
         let range = KEYS.uploads_with_prefix(bucket, prefix.as_bytes());
         prop_assert_eq!(range.from <= upload && upload < range.to, key.starts_with(&prefix));
         let current = KEYS.current_version(bucket, key.as_bytes()).bytes;
@@ -81,7 +81,7 @@ fn no_parts_follow_the_highest_part_number() {
 
 #[test]
 fn generations_and_groups_do_not_overlap() {
-    let mine = KEYS.whole_family(MetaCf::Current);
+    let mine = KEYS.whole_family_range(MetaCf::Current);
     for other in [
         KeyBuilder::new(GroupId(5), 2),
         KeyBuilder::new(GroupId(5), 0),

@@ -22,7 +22,7 @@ impl KeyBuilder {
         self.time_range(MetaTable::RetainedOrder, 0, time_ms)
     }
 
-    pub fn delete_run(&self, bucket: BucketId) -> DbKey {
+    pub fn delete_run_key(&self, bucket: BucketId) -> DbKey {
         self.table_key(MetaTable::DeleteRun, &[&bucket.0.to_be_bytes()])
     }
 }

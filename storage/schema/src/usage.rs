@@ -5,7 +5,7 @@ use cairn_storage_base::types::{BucketId, ManifestId, UserId, VersionId};
 use super::{DbKey, KeyBuilder, KeyRange, MetaTable};
 
 impl KeyBuilder {
-    pub fn pressure(&self) -> DbKey {
+    pub fn space_pressure_key(&self) -> DbKey {
         self.table_key(MetaTable::Pressure, &[])
     }
 

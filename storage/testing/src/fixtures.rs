@@ -65,7 +65,7 @@ pub fn pseudorandom_bytes(len: usize, seed: u8) -> Vec<u8> {
 }
 
 /// Returns the id of the disk of node `number` in [`healthy_cluster`].
-pub fn disk(number: u8) -> DiskId {
+pub fn disk_id(number: u8) -> DiskId {
     DiskId([number; 16])
 }
 
@@ -74,8 +74,8 @@ pub fn disk(number: u8) -> DiskId {
 pub fn healthy_cluster(nodes: u8) -> ClusterOverview {
     let id = |number: u8| NodeId(number.into());
     let node = |number| NodeEntry { id: id(number), address: format!("n{number}"), rack: String::new() };
-    let entry = |number| DiskEntry { id: disk(number), node: id(number), weight: 1, state: DiskState::Active };
-    let voters = || (1..=3).map(|number: u8| (ReplicaId(number.into()), disk(number))).collect();
+    let entry = |number| DiskEntry { id: disk_id(number), node: id(number), weight: 1, state: DiskState::Active };
+    let voters = || (1..=3).map(|number: u8| (ReplicaId(number.into()), disk_id(number))).collect();
     let map = ClusterMap {
         epoch: Epoch(3),
         nodes: (1..=nodes).map(node).collect(),
@@ -89,7 +89,7 @@ pub fn healthy_cluster(nodes: u8) -> ClusterOverview {
         version: String::new(),
         epoch: map.epoch,
         settled_per_minute: 0,
-        disks: vec![disk_heartbeat_state(disk(number), 10, 5)],
+        disks: vec![disk_heartbeat_state(disk_id(number), 10, 5)],
     };
     let nodes = (1..=nodes).map(status).collect();
     ClusterOverview { map: Arc::new(map), nodes, leaders: Vec::new(), refused: Vec::new() }
@@ -98,11 +98,11 @@ pub fn healthy_cluster(nodes: u8) -> ClusterOverview {
 /// Returns one node with disks 0 to 5, at 4+2. Each table has one row, in which disk `n` has slot `n`.
 pub fn erasure_coded_map() -> ClusterMap {
     let table = |width: u8| {
-        let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
+        let slots = (0..width).map(|number| Slot { disk: disk_id(number), filling: false }).collect();
         Arc::new(PlacementTable::new(vec![PlacementRow { slots, ..PlacementRow::default() }]).unwrap())
     };
     let scheme = ErasureScheme::new(4, 2).unwrap();
-    let entry = |number| DiskEntry { id: disk(number), node: NodeId(1), weight: 1, state: DiskState::Active };
+    let entry = |number| DiskEntry { id: disk_id(number), node: NodeId(1), weight: 1, state: DiskState::Active };
     ClusterMap {
         nodes: vec![NodeEntry { id: NodeId(1), address: String::new(), rack: String::new() }],
         disks: (0..6).map(entry).collect(),

@@ -52,7 +52,7 @@ pub async fn find_affected_objects(
     mut request: GatewayRequest,
 ) -> Result<AffectedObjects, S3Error> {
     request.document_len = MAX_BODY_LEN;
-    let document = request.read_document(gateway).await?;
+    let document = request.read_verified_body(gateway).await?;
     let chunk_ids: Vec<String> =
         serde_json::from_slice(&document).map_err(|_| invalid_argument("The body must be a JSON list of chunks."))?;
     drop(document);
@@ -64,7 +64,7 @@ pub async fn find_affected_objects(
             Some(id) => next_deleted_bucket(gateway, pass, id.saturating_sub(1)).await?,
             None => gateway.read_directory_entry(pass, name).await?.map(SearchedBucket::from),
         },
-        None => next_bucket(gateway, pass, None).await?,
+        None => fetch_next_bucket(gateway, pass, None).await?,
     };
     let Some(bucket) = bucket else {
         return Ok(AffectedObjects::default());
@@ -94,7 +94,7 @@ pub async fn find_affected_objects(
         Some((key, position)) => {
             Some(SearchCursor { bucket: bucket.name.clone(), after: Some(key), version: Some(position) })
         }
-        None => next_bucket(gateway, pass, Some(bucket.name.clone())).await?.map(|next| SearchCursor {
+        None => fetch_next_bucket(gateway, pass, Some(bucket.name.clone())).await?.map(|next| SearchCursor {
             bucket: next.name,
             after: None,
             version: None,
@@ -221,7 +221,7 @@ impl<'a> AffectedSearch<'a> {
     }
 }
 
-async fn next_bucket(
+async fn fetch_next_bucket(
     gateway: &Gateway,
     pass: AuthorizedPass,
     after: Option<String>,

@@ -8,7 +8,7 @@ use cairn_storage_base::types::{ClusterMap, StorageForm};
 
 /// Returns the space of the disks, or `None` if one that is up does not report it, as those of older releases.
 pub(super) async fn load_disk_spaces(client: &Client, map: &ClusterMap) -> Result<Option<SpaceByDisk>, S3Error> {
-    let spaces = SpaceByDisk::new(&client.overview().await?, &client.node_reports().await);
+    let spaces = SpaceByDisk::new(&client.fetch_overview().await?, &client.node_reports().await);
     let mut up_disks = map.disks.iter().filter(|disk| disk.accepts_chunks() && client.is_up(disk.id));
     Ok(up_disks.all(|disk| spaces.disk_space(disk.id).is_some()).then_some(spaces))
 }
@@ -16,7 +16,7 @@ pub(super) async fn load_disk_spaces(client: &Client, map: &ClusterMap) -> Resul
 /// Returns the bytes on the disks for each byte of a chunk in `form`.
 pub(super) fn storage_overhead(map: &ClusterMap, form: StorageForm) -> f64 {
     match form {
-        StorageForm::Copies => map.copy_count().max(1) as f64,
+        StorageForm::Copies => map.achievable_copy_count().max(1) as f64,
         StorageForm::Shards(scheme) => scheme.width() as f64 / scheme.data_shards() as f64,
     }
 }
@@ -45,5 +45,5 @@ pub(super) fn check_data_fits(
         ByteSize(bytes),
         ByteSize(missing_bytes),
     );
-    Err(S3Error::with(Code::OperationAborted, message))
+    Err(S3Error::with_message(Code::OperationAborted, message))
 }

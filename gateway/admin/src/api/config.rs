@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use cairn_gateway_admin_types::settings::ClusterSettingsReport;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_state};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::{HistoryCommand, MAX_HISTORY_WINDOW_MS};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
@@ -23,7 +23,7 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The valid range of durations, in milliseconds: one second to ten years.
 const DURATION_RANGE_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
 
-pub async fn show_settings(client: &Client) -> Result<ClusterSettingsReport, S3Error> {
+pub async fn fetch_settings_report(client: &Client) -> Result<ClusterSettingsReport, S3Error> {
     Ok(build_settings_report(client, &read_newest_map(client).await?, &read_gc_pressure(client).await?).await)
 }
 
@@ -49,7 +49,8 @@ pub async fn change_setting(
         storage_rules::check_level(client.level())?;
         let value = value.unwrap_or_default();
         let map =
-            change_map(client, |map| storage_rules::change_default_rule(&mut map.storage_rule, name, value)).await?;
+            commit_map_change(client, |map| storage_rules::change_default_rule(&mut map.storage_rule, name, value))
+                .await?;
         tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
         // This gateway's next write must already follow the new rule.
         client.refresh_map().await;
@@ -58,18 +59,19 @@ pub async fn change_setting(
     if name == "gc-pressure" {
         let error_message = "The value of gc-pressure must be from 0% to 100%, or off.";
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
-        let percent = percent.map_err(|_| S3Error::with(Code::InvalidArgument, error_message))?;
+        let percent = percent.map_err(|_| S3Error::with_message(Code::InvalidArgument, error_message))?;
         return change_gc_pressure(client, PressureChange::Percent(percent), error_message).await;
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
                        gc-pressure, gc-pressure-grace, history-window, minio-defaults, \
                        out-after, own-buckets, placement or redundancy.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| DURATION_RANGE_MS.contains(ms));
-    let ms =
-        ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The duration must be from a second to ten years."))?;
+    let ms = ms.ok_or_else(|| {
+        S3Error::with_message(Code::InvalidArgument, "The duration must be from a second to ten years.")
+    })?;
     if name == "gc-pressure-grace" {
         let error_message = "The duration must be at least an hour, to protect uploads and downloads in progress.";
         return change_gc_pressure(client, PressureChange::GraceMs(ms), error_message).await;
@@ -81,7 +83,7 @@ pub async fn change_setting(
         }
         Ok(())
     };
-    let map = change_map(client, change).await?;
+    let map = commit_map_change(client, change).await?;
     tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
     let pressure = read_gc_pressure(client).await?;
     send_grace_to_groups(client, &map, GcGrace::effective(&map.settings, &pressure)).await;
@@ -96,11 +98,11 @@ pub(super) fn map_change_attempts() -> impl Iterator<Item = ()> {
 }
 
 pub(super) fn too_many_conflicts() -> S3Error {
-    S3Error::with(Code::OperationAborted, "The cluster map kept changing, so nothing was done. Try again.")
+    S3Error::with_message(Code::OperationAborted, "The cluster map kept changing, so nothing was done. Try again.")
 }
 
 /// Applies `change` to the newest cluster map, and returns the committed result.
-async fn change_map(
+async fn commit_map_change(
     client: &Client,
     change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
 ) -> Result<ClusterMap, S3Error> {
@@ -110,7 +112,7 @@ async fn change_map(
         match client.submit(ROOT_GROUP, commands::ReplaceMap { expected: map.epoch, map }).await? {
             Ok(map) => return Ok(map),
             Err(Rejection::MapChanged) => {}
-            Err(rejection) => return Err(unexpected_rejection(rejection)),
+            Err(rejection) => return Err(log_unexpected_rejection(rejection)),
         }
     }
     Err(too_many_conflicts())
@@ -127,15 +129,20 @@ async fn set_boolean_setting(
     let is_on = match value {
         Some("on") => true,
         Some("off") => false,
-        _ => return Err(S3Error::with(Code::InvalidArgument, format!("The value of {name} must be on or off."))),
+        _ => {
+            return Err(S3Error::with_message(
+                Code::InvalidArgument,
+                format!("The value of {name} must be on or off."),
+            ));
+        }
     };
     let level_check = client.level().require(level, &format!("The setting {name}"));
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
     let change = |map: &mut ClusterMap| {
         set_field(map, is_on);
         Ok(())
     };
-    let map = change_map(client, change).await?;
+    let map = commit_map_change(client, change).await?;
     tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
     // This gateway's next request must already follow the setting.
     client.refresh_map().await;
@@ -145,11 +152,11 @@ async fn set_boolean_setting(
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.
 async fn set_history_window(client: &Client, value: Option<&str>) -> Result<ClusterSettingsReport, S3Error> {
     let level_check = client.level().require(ClusterLevel::V4, "The setting history-window");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
     let error_message = "The history window must be from a second to ten years, or off.";
     let window_ms = if value == Some("off") { Some(0) } else { value.and_then(|value| value.parse().ok()) };
     let window_ms = window_ms.filter(|ms| *ms == 0 || (1000..=MAX_HISTORY_WINDOW_MS).contains(ms));
-    let window_ms = window_ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, error_message))?;
+    let window_ms = window_ms.ok_or_else(|| S3Error::with_message(Code::InvalidArgument, error_message))?;
     let map = read_newest_map(client).await?;
     let submissions = map.metadata_groups().map(|group| async move {
         let command = HistoryCommand::SetDefaultWindow { window_ms };
@@ -161,10 +168,10 @@ async fn set_history_window(client: &Client, value: Option<&str>) -> Result<Clus
             "The history window may be unchanged in these metadata groups: {}. See `cairn status`, and set it again.",
             failed_groups.join(", ")
         );
-        return Err(S3Error::with(Code::ServiceUnavailable, problem));
+        return Err(S3Error::with_message(Code::ServiceUnavailable, problem));
     }
     tracing::info!(name = "history-window", ms = window_ms, "changed a cluster setting");
-    show_settings(client).await
+    fetch_settings_report(client).await
 }
 
 /// Returns the longest default history window among the metadata groups that respond, and whether every group has it.
@@ -195,10 +202,10 @@ async fn change_gc_pressure(
     };
     match client.submit(ROOT_GROUP, RootCommand::ChangePressure(change)).await? {
         Ok(_) => tracing::info!(change = summary, "changed a cluster setting"),
-        Err(Rejection::Invalid) => return Err(S3Error::with(Code::InvalidArgument, error_message)),
-        Err(rejection) => return Err(unexpected_rejection(rejection)),
+        Err(Rejection::Invalid) => return Err(S3Error::with_message(Code::InvalidArgument, error_message)),
+        Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     }
-    show_settings(client).await
+    fetch_settings_report(client).await
 }
 
 pub async fn read_gc_pressure(client: &Client) -> Result<SpacePressure, S3Error> {
@@ -206,7 +213,7 @@ pub async fn read_gc_pressure(client: &Client) -> Result<SpacePressure, S3Error>
 }
 
 pub async fn read_newest_map(client: &Client) -> Result<ClusterMap, S3Error> {
-    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or_else(|| unexpected_state("Map"))
+    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or_else(|| log_unexpected_state("Map"))
 }
 
 /// Sends the new grace time of garbage collection to all metadata groups now, instead of waiting for each group's

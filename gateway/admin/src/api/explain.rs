@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_gateway_admin_types::chunks::{self, ChunkPlacement, NodeLoss, ObjectPlacement};
 use cairn_gateway_data::encrypted_len;
 use cairn_gateway_maintenance::copies::{self, ChunkPieces, ProbedPiece};
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, no_such_bucket};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::client::Client;
@@ -23,14 +23,16 @@ const CHUNKS_PER_PAGE: u32 = 32;
 /// # Errors
 /// `NoSuchBucket`, `NoSuchKey`, `InvalidArgument`, or the error of a Raft group that does not respond. An unreachable
 /// disk is reported in the response instead.
-pub async fn explain_placement(client: &Client, query: &RequestParams) -> Result<ObjectPlacement, S3Error> {
+pub async fn explain_and_queue_repairs(client: &Client, query: &RequestParams) -> Result<ObjectPlacement, S3Error> {
     let (Some(bucket), Some(key)) = (query.get("bucket"), query.get("key")) else {
-        return Err(S3Error::with(Code::InvalidArgument, "The bucket and key parameters are required."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The bucket and key parameters are required."));
     };
     let offset = match query.get("offset").map(str::parse::<u64>) {
         None => 0,
         Some(Ok(offset)) => offset,
-        Some(Err(_)) => return Err(S3Error::with(Code::InvalidArgument, "The offset must be a number of bytes.")),
+        Some(Err(_)) => {
+            return Err(S3Error::with_message(Code::InvalidArgument, "The offset must be a number of bytes."));
+        }
     };
     let entry = client
         .read(ROOT_GROUP, queries::Directory { name: bucket.to_owned() })
@@ -62,7 +64,7 @@ pub async fn explain_placement(client: &Client, query: &RequestParams) -> Result
     if !corrupt.is_empty() {
         // Queue the damaged copies to be rebuilt from the good ones.
         let command = Command::QueueRepair { hashes: corrupt, known: Vec::new() };
-        client.submit(entry.group, command).await?.map_err(unexpected_rejection)?;
+        client.submit(entry.group, command).await?.map_err(log_unexpected_rejection)?;
     }
     let is_encrypted = record.attributes.label(VersionLabel::Encryption).is_some();
     let end = spans.last().map_or(record.size, |span| span.offset + u64::from(span.len));

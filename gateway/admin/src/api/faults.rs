@@ -30,16 +30,17 @@ async fn list_faults(_: AuthorizedPass, gateway: Gateway) -> JsonResult<FaultRul
 
 async fn add_fault(_: AuthorizedPass, gateway: Gateway, mut request: GatewayRequest) -> JsonResult<FaultRuleStatus> {
     let faults = require_faults_enabled(&gateway)?;
-    let spec: FaultRuleSpec = serde_json::from_slice(&request.read_document(&gateway).await?).map_err(|error| {
-        S3Error::with(Code::InvalidArgument, format!("The body is not a valid fault rule: {error}."))
-    })?;
+    let spec: FaultRuleSpec =
+        serde_json::from_slice(&request.read_verified_body(&gateway).await?).map_err(|error| {
+            S3Error::with_message(Code::InvalidArgument, format!("The body is not a valid fault rule: {error}."))
+        })?;
     let rule = faults.add(spec)?;
     tracing::info!(rule = rule.id, "fault rule added");
     Ok(SortedJson(rule))
 }
 
 async fn clear_faults(_: AuthorizedPass, gateway: Gateway) -> JsonResult<RemovedFaults> {
-    Ok(SortedJson(RemovedFaults { removed: require_faults_enabled(&gateway)?.remove(None) as u64 }))
+    Ok(SortedJson(RemovedFaults { removed: require_faults_enabled(&gateway)?.remove_one_or_all(None) as u64 }))
 }
 
 async fn remove_fault(
@@ -48,8 +49,11 @@ async fn remove_fault(
     PathParams([id]): PathParams<1>,
 ) -> JsonResult<RemovedFaults> {
     let faults = require_faults_enabled(&gateway)?;
-    match id.parse().map_or(0, |id| faults.remove(Some(id))) {
-        0 => Err(S3Error::with(Code::NoSuchEntity, format!("There is no fault rule {id}. See `cairn fault list`."))),
+    match id.parse().map_or(0, |id| faults.remove_one_or_all(Some(id))) {
+        0 => Err(S3Error::with_message(
+            Code::NoSuchEntity,
+            format!("There is no fault rule {id}. See `cairn fault list`."),
+        )),
         removed => Ok(SortedJson(RemovedFaults { removed: removed as u64 })),
     }
 }

@@ -4,7 +4,7 @@ use cairn_gateway_admin_types::chunks::{
     DeletedSize, DiskGarbage, DiskSweep, EarlyCollection, GarbageReport, GcStepResponse, GroupCollection, GroupGarbage,
     RunState,
 };
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::client::{Client, usage};
 use cairn_storage_api::meta::commands::StepProgress;
@@ -18,7 +18,7 @@ use super::config;
 /// The maximum number of chunk references or expired metadata entries that one garbage collection command removes.
 const MAX_ENTRIES_PER_STEP: u32 = 1000;
 
-pub async fn collect_garbage(client: &Client) -> Result<GcStepResponse, S3Error> {
+pub async fn run_gc_step_in_all_groups(client: &Client) -> Result<GcStepResponse, S3Error> {
     let map = config::read_newest_map(client).await?;
     let grace = GcGrace::effective(&map.settings, &config::read_gc_pressure(client).await?);
     let steps = join_all(map.metadata_groups().map(|group| run_gc_step(client, group, grace))).await;
@@ -40,13 +40,13 @@ async fn run_gc_step(client: &Client, group: GroupId, grace: GcGrace) -> Option<
         .ok()
 }
 
-pub async fn garbage_report(client: &Client, start_scan: bool) -> Result<GarbageReport, S3Error> {
+pub async fn fetch_garbage_report(client: &Client, start_scan: bool) -> Result<GarbageReport, S3Error> {
     let map = config::read_newest_map(client).await?;
     let pressure = config::read_gc_pressure(client).await?;
     let grace = GcGrace::effective(&map.settings, &pressure);
-    let groups = join_all(map.metadata_groups().map(|group| group_garbage(client, group)));
+    let groups = join_all(map.metadata_groups().map(|group| fetch_group_garbage(client, group)));
     let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
-    let disks = join_all(disks.map(|disk| disk_garbage(client, disk, start_scan)));
+    let disks = join_all(disks.map(|disk| fetch_disk_garbage(client, disk, start_scan)));
     let (groups, disks) = tokio::join!(groups, disks);
     Ok(GarbageReport {
         pressure: pressure.active,
@@ -58,14 +58,14 @@ pub async fn garbage_report(client: &Client, start_scan: bool) -> Result<Garbage
     })
 }
 
-async fn group_garbage(client: &Client, group: GroupId) -> GroupGarbage {
+async fn fetch_group_garbage(client: &Client, group: GroupId) -> GroupGarbage {
     let garbage_manifests =
         client.read(group, queries::Statistics {}).await.ok().map(|statistics| statistics.garbage_manifests);
     GroupGarbage { group: group.0, garbage_manifests }
 }
 
-async fn disk_garbage(client: &Client, disk: &DiskEntry, start_scan: bool) -> DiskGarbage {
-    let status = match client.repair_disk(disk.id).filter(|_| client.is_up(disk.id)) {
+async fn fetch_disk_garbage(client: &Client, disk: &DiskEntry, start_scan: bool) -> DiskGarbage {
+    let status = match client.repair_service(disk.id).filter(|_| client.is_up(disk.id)) {
         Some(service) => service.walk(start_scan).await.ok(),
         None => None,
     };
@@ -100,7 +100,7 @@ pub async fn measure_deleted_size(client: &Client) -> DeletedSize {
 
 fn require_early_collection(client: &Client) -> Result<(), S3Error> {
     let level_check = client.level().require(ClusterLevel::V6, "Early garbage collection");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))
 }
 
 /// Requests an early collection in every group. Fails unless all have committed the request.
@@ -109,7 +109,7 @@ pub async fn request_early_collection(client: &Client) -> Result<EarlyCollection
     let map = config::read_newest_map(client).await?;
     let requests = map.metadata_groups().map(|group| client.submit(group, garbage::RequestCollection {}));
     for response in join_all(requests).await {
-        response?.map_err(unexpected_rejection)?;
+        response?.map_err(log_unexpected_rejection)?;
     }
     early_collection_report(client, false).await
 }
@@ -153,6 +153,6 @@ pub async fn early_collection_report(client: &Client, start_sweep: bool) -> Resu
 }
 
 async fn disk_sweep_state(client: &Client, disk: DiskId, start_sweep: bool) -> Option<RunState> {
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk))?;
+    let service = client.repair_service(disk).filter(|_| client.is_up(disk))?;
     service.early_sweep(start_sweep).await.ok().map(to_run_state)
 }

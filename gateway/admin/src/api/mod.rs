@@ -33,8 +33,8 @@ use cairn_gateway_core::routing::ApiRouter;
 use cairn_gateway_core::routing::extract::to_routable_request;
 use futures::future::BoxFuture;
 
-pub use self::cluster::{parse_change, preview_disk_change};
-pub use self::health::{export_metrics, health_report};
+pub use self::cluster::{parse_cluster_change, preview_disk_change};
+pub use self::health::{fetch_health_report, run_health_metrics_loop};
 
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY_LEN: usize = 48 << 10;

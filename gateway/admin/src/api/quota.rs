@@ -8,7 +8,7 @@ use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams, QueryParams};
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
 use cairn_gateway_core::shares;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, no_such_bucket};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::BucketHistoryOverview;
@@ -43,7 +43,7 @@ pub(super) async fn remove_bucket_quota(
 async fn bucket_quota_report(client: &Client, bucket: &str) -> Result<BucketQuota, S3Error> {
     let usage = load_bucket_usage(client, bucket).await?;
     let history = load_history_overview(client, bucket).await?;
-    let quota = render_quota(usage.map(|usage| QuotaUsage { is_counted: usage.counts_from.is_none(), usage }));
+    let quota = build_quota_report(usage.map(|usage| QuotaUsage { is_counted: usage.counts_from.is_none(), usage }));
     let (history_bytes, history_objects) = history.map(|history| (history.bytes, history.objects)).unzip();
     Ok(BucketQuota { bucket: bucket.to_owned(), quota, history_bytes, history_objects })
 }
@@ -55,7 +55,7 @@ struct QuotaUsage {
     is_counted: bool,
 }
 
-fn render_quota(usage: Option<QuotaUsage>) -> settings::QuotaReport {
+fn build_quota_report(usage: Option<QuotaUsage>) -> settings::QuotaReport {
     let (counted, usage) = usage.map(|QuotaUsage { is_counted, usage }| (is_counted, usage)).unzip();
     let Quota { bytes, objects } = usage.as_ref().map(|usage| usage.quota).unwrap_or_default();
     let (used_bytes, used_objects) = usage.map(|usage| (usage.bytes, usage.objects)).unzip();
@@ -77,7 +77,9 @@ pub(super) async fn get_user_quota(
     pass: AuthorizedPass,
     PathParams([name]): PathParams<1>,
 ) -> JsonResult<UserQuota> {
-    user_quota_report(gateway.client(pass), find_user(&gateway, &name).await?.id, &name).await.map(SortedJson)
+    user_quota_report(gateway.client(pass), refresh_and_require_user(&gateway, &name).await?.id, &name)
+        .await
+        .map(SortedJson)
 }
 
 pub(super) async fn put_user_quota(
@@ -86,7 +88,7 @@ pub(super) async fn put_user_quota(
     PathParams([name]): PathParams<1>,
     request: GatewayRequest,
 ) -> JsonResult<UserQuota> {
-    let owner = find_user(&gateway, &name).await?;
+    let owner = refresh_and_require_user(&gateway, &name).await?;
     change_user_quota(gateway.client(pass), &request.caller, &owner, Some(parse_quota(&request.query)?)).await
 }
 
@@ -96,12 +98,13 @@ pub(super) async fn remove_user_quota(
     PathParams([name]): PathParams<1>,
     request: GatewayRequest,
 ) -> JsonResult<UserQuota> {
-    change_user_quota(gateway.client(pass), &request.caller, &find_user(&gateway, &name).await?, None).await
+    change_user_quota(gateway.client(pass), &request.caller, &refresh_and_require_user(&gateway, &name).await?, None)
+        .await
 }
 
-async fn find_user(gateway: &Gateway, name: &str) -> Result<Caller, S3Error> {
+async fn refresh_and_require_user(gateway: &Gateway, name: &str) -> Result<Caller, S3Error> {
     gateway.refresh_users().await;
-    let unknown = || S3Error::with(Code::NoSuchEntity, format!("There is no user {name}."));
+    let unknown = || S3Error::with_message(Code::NoSuchEntity, format!("There is no user {name}."));
     Ok(gateway.user_by_name(name).await?.ok_or_else(unknown)?.0)
 }
 
@@ -112,7 +115,7 @@ async fn change_user_quota(
     quota: Option<Quota>,
 ) -> JsonResult<UserQuota> {
     if owner.is_root() && !caller.is_root() {
-        return Err(S3Error::with(Code::AccessDenied, "Only root can change the quota of the root user."));
+        return Err(S3Error::with_message(Code::AccessDenied, "Only root can change the quota of the root user."));
     }
     shares::set_user_quota(client, owner.id, quota).await?;
     tracing::info!(user = owner.name, quota = describe_quota(quota), "the quota of a user was changed");
@@ -127,17 +130,18 @@ async fn user_quota_report(client: &Client, user: UserId, name: &str) -> Result<
         is_counted: shares::is_usage_counted(&group_shares, quota),
         usage: BucketUsage { quota, bytes, objects, counts_from: None },
     });
-    Ok(UserQuota { user: name.to_owned(), quota: render_quota(usage) })
+    Ok(UserQuota { user: name.to_owned(), quota: build_quota_report(usage) })
 }
 
 fn parse_quota(query: &RequestParams) -> Result<Quota, S3Error> {
     let parse_limit = |name: &str| {
-        let invalid = |_| S3Error::with(Code::InvalidArgument, format!("The parameter {name} must be a number."));
+        let invalid =
+            |_| S3Error::with_message(Code::InvalidArgument, format!("The parameter {name} must be a number."));
         query.get(name).map(str::parse::<u64>).transpose().map_err(invalid)
     };
     match (parse_limit("bytes")?, parse_limit("objects")?) {
         (None, None) => {
-            Err(S3Error::with(Code::InvalidArgument, "A quota needs a limit on bytes, on objects, or on both."))
+            Err(S3Error::with_message(Code::InvalidArgument, "A quota needs a limit on bytes, on objects, or on both."))
         }
         (bytes, objects) => Ok(Quota { bytes, objects }),
     }
@@ -156,7 +160,7 @@ pub async fn set_bucket_quota(client: &Client, bucket: &str, quota: Option<Quota
             Ok(())
         }
         Err(Rejection::UnknownBucket) => Err(no_such_bucket(bucket)),
-        Err(rejection) => Err(unexpected_rejection(rejection)),
+        Err(rejection) => Err(log_unexpected_rejection(rejection)),
     }
 }
 

@@ -2,7 +2,7 @@
 //! data would not fit must be forced.
 
 use cairn_gateway_admin_types::settings::{ClusterSettingsReport, LayoutChangeCost};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::{ClusterLevel, ClusterMap, ROOT_GROUP, StorageForm};
@@ -50,8 +50,9 @@ pub async fn change_layout_setting(
     mode: LayoutChangeMode,
 ) -> Result<ClusterSettingsReport, S3Error> {
     let LayoutChangeMode { is_dry_run, is_forced } = mode;
-    let aborted = |message: String| S3Error::with(Code::OperationAborted, message);
-    let setting = parse_layout_setting(name, value).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
+    let aborted = |message: String| S3Error::with_message(Code::OperationAborted, message);
+    let setting =
+        parse_layout_setting(name, value).map_err(|message| S3Error::with_message(Code::InvalidArgument, message))?;
     client
         .level()
         .require(ClusterLevel::V3, &format!("The setting {name}"))
@@ -86,7 +87,7 @@ pub async fn change_layout_setting(
                     map
                 }
                 Err(Rejection::MapChanged) => continue,
-                Err(rejection) => return Err(unexpected_rejection(rejection)),
+                Err(rejection) => return Err(log_unexpected_rejection(rejection)),
             }
         };
         let change = LayoutChangeCost {
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
     use cairn_storage_testing::fixtures::erasure_coded_map;
 
-    fn try_setting(map: &ClusterMap, name: &str, value: &str) -> Result<ClusterMap, String> {
+    fn map_with_parsed_setting(map: &ClusterMap, name: &str, value: &str) -> Result<ClusterMap, String> {
         map_with_setting(map, parse_layout_setting(name, value)?)
     }
 
@@ -228,12 +229,12 @@ mod tests {
 
     #[test]
     fn two_failures_need_two_parity_shards_whichever_is_set_first() {
-        let two = try_setting(&erasure_coded_map(), "failures", "2").unwrap();
+        let two = map_with_parsed_setting(&erasure_coded_map(), "failures", "2").unwrap();
         assert_eq!(two.layout.failures, 2);
-        assert!(try_setting(&two, "redundancy", "4+1").unwrap_err().contains("4+1 has only 1"));
+        assert!(map_with_parsed_setting(&two, "redundancy", "4+1").unwrap_err().contains("4+1 has only 1"));
         let mut weak = erasure_coded_map();
         weak.layout.redundancy = "4+1".parse().unwrap();
-        assert!(try_setting(&weak, "failures", "2").unwrap_err().contains("4+1 has only 1"));
+        assert!(map_with_parsed_setting(&weak, "failures", "2").unwrap_err().contains("4+1 has only 1"));
     }
 
     #[test]
@@ -241,7 +242,7 @@ mod tests {
         for (nodes, fits) in [(5, false), (6, true)] {
             let mut map = erasure_coded_map();
             map.disks.iter_mut().zip(0..).for_each(|(disk, number)| disk.node.0 = number % nodes);
-            let result = try_setting(&map, "failures", "2");
+            let result = map_with_parsed_setting(&map, "failures", "2");
             assert_eq!(result.err().map(|reason| reason.contains("cannot hold 4+2")), (!fits).then_some(true));
         }
     }
@@ -252,10 +253,10 @@ mod tests {
         let old = ClusterMap { layout: DataLayout::default(), ..erasure_coded_map() };
         for (map, values) in [(&coded, ["ranges", "4+2"]), (&old, ["rendezvous", "copies"])] {
             for (name, value) in ["placement", "redundancy"].into_iter().zip(values) {
-                assert_eq!(try_setting(map, name, value).as_ref(), Ok(map));
+                assert_eq!(map_with_parsed_setting(map, name, value).as_ref(), Ok(map));
             }
         }
-        assert!(try_setting(&coded, "placement", "rendezvous").unwrap_err().contains("no way back"));
+        assert!(map_with_parsed_setting(&coded, "placement", "rendezvous").unwrap_err().contains("no way back"));
     }
 
     #[test]

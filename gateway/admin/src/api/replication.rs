@@ -9,7 +9,7 @@ use cairn_gateway_admin_types::replication::ComparisonPage;
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::replication::{ComparisonMode, DestinationState, ReplicationTargets, approval_remedy};
+use cairn_gateway_core::replication::{ComparisonMode, DestinationState, ReplicationTargets, unapproved_remedy_text};
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::routing::extract::PathParams;
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
@@ -33,7 +33,7 @@ const PROBE_SPACING: Duration = Duration::from_millis(20);
 /// How long the metrics reuse a probe's result. A target may charge for each request.
 pub(super) const METRICS_MAX_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
 
-pub(super) async fn replication_report(gateway: Gateway, pass: AuthorizedPass) -> SortedJson<ReplicationReport> {
+pub(super) async fn get_replication_report(gateway: Gateway, pass: AuthorizedPass) -> SortedJson<ReplicationReport> {
     let client = gateway.client(pass);
     let targets = &gateway.settings().replication;
     let (buckets, complete) = collect_backlogs(client, targets, Duration::ZERO).await;
@@ -72,12 +72,13 @@ async fn compare_page(
 ) -> Result<ComparisonPage, S3Error> {
     let mode = if request.query.has("dry-run") { ComparisonMode::DryRun } else { mode };
     let level_check = gateway.cluster_level().require(ClusterLevel::V5, "Verifying replication");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
-    let step = serde_json::from_slice(&request.read_document(gateway).await?)
-        .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
+    let step = serde_json::from_slice(&request.read_verified_body(gateway).await?)
+        .map_err(|error| S3Error::with_message(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
     let bucket = find_active_bucket(gateway.client(pass), bucket).await?;
     let comparer = gateway.settings().replication.comparer();
-    let comparer = comparer.ok_or_else(|| S3Error::with(Code::InvalidRequest, "This gateway does not replicate."))?;
+    let comparer =
+        comparer.ok_or_else(|| S3Error::with_message(Code::InvalidRequest, "This gateway does not replicate."))?;
     comparer.compare(&bucket, step, mode).await
 }
 
@@ -173,24 +174,24 @@ async fn probe_and_render_queue(
     targets: &ReplicationTargets,
     max_probe_age: Duration,
 ) -> ReplicationQueue {
-    let queue = render_queue(facts, targets, &DestinationState::Plausible);
+    let queue = build_queue_report(facts, targets, &DestinationState::Plausible);
     let audit = &facts.audit;
     if let Some(comparer) = targets.comparer().filter(|_| !audit.disabled || queue.entries > 0) {
         let state = comparer.probe_approval(facts.group, &queue.bucket, audit, max_probe_age).await;
         if state != DestinationState::Plausible {
-            return render_queue(facts, targets, &state);
+            return build_queue_report(facts, targets, &state);
         }
     }
     let has_copies = audit.has_sent || audit.verified.is_some() || audit.target_site.is_some();
     match targets.comparer().filter(|_| queue.up_to_date && has_copies) {
         Some(comparer) => {
-            render_queue(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, max_probe_age).await)
+            build_queue_report(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, max_probe_age).await)
         }
         None => queue,
     }
 }
 
-fn render_queue(
+fn build_queue_report(
     DestinationFacts { backlog, audit, level, .. }: &DestinationFacts,
     targets: &ReplicationTargets,
     target_state: &DestinationState,
@@ -255,7 +256,7 @@ fn render_queue(
         needs_resync: rows().skip(audit.disabled.into()).any(|(.., remedy)| remedy.is_some()),
         reasons: rows().map(|(_, reason, _)| (*reason).to_owned()).collect(),
         action: if held {
-            Some(approval_remedy(bucket, &backlog.destination, *level))
+            Some(unapproved_remedy_text(bucket, &backlog.destination, *level))
         } else if audit.paused {
             Some("Enable the rule to send what is queued.".to_owned())
         } else {

@@ -6,7 +6,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::extract::PathParams;
 use cairn_gateway_core::routing::response::no_content;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, no_such_bucket};
 use cairn_gateway_protocol::limits::check_setting_size;
 use cairn_storage_api::meta::record::{BucketSetting, DirectoryEntry};
 use cairn_storage_api::meta::replication::{ReplicationConfig, ReplicationDestination};
@@ -24,9 +24,10 @@ pub(super) async fn approve_destination(
     let name = name.as_str();
     request.trail.record_bucket_and_key(name, "");
     let DestinationApproval { target, destination } =
-        serde_json::from_slice(&request.read_document(&gateway).await?)
-            .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
-    let invalid = |message: String| S3Error::with(Code::InvalidRequest, message);
+        serde_json::from_slice(&request.read_verified_body(&gateway).await?).map_err(|error| {
+            S3Error::with_message(Code::InvalidArgument, format!("The request is not valid: {error}"))
+        })?;
+    let invalid = |message: String| S3Error::with_message(Code::InvalidRequest, message);
     let level_check = gateway.cluster_level().require(ClusterLevel::V5, "Storing an approval");
     level_check
         .map_err(|error| invalid(format!("{error}. Until then, add {target}={name} to --replication-allow.")))?;
@@ -50,9 +51,9 @@ pub(super) async fn approve_destination(
         CommandEnvelope { operation: OperationId::new(), command, judged: vec![(bucket, epoch)], author: None };
     client.submit_envelope(group, envelope).await?.map_err(|rejection| match rejection {
         Rejection::SettingsChanged | Rejection::UnknownBucket => {
-            S3Error::with(Code::OperationAborted, "The bucket changed during the approval. Please try again.")
+            S3Error::with_message(Code::OperationAborted, "The bucket changed during the approval. Please try again.")
         }
-        other => unexpected_rejection(other),
+        other => log_unexpected_rejection(other),
     })?;
     gateway.invalidate_bucket(name);
     tracing::info!(bucket = name, target, destination, "approved a replication destination");

@@ -21,14 +21,16 @@ pub(super) fn admin_routes() -> RouterBuilder {
     RouterBuilder::default()
         .with_min_segments(4)
         .bind(ROUTES.status, async |gateway: Gateway, pass: AuthorizedPass| {
-            health::health_report(&gateway, pass).await.map(SortedJson)
+            health::fetch_health_report(&gateway, pass).await.map(SortedJson)
         })
         .bind(ROUTES.trace, trace::handle_trace)
         .bind(ROUTES.drain, cluster::drain)
         .bind(ROUTES.undrain, cluster::undrain)
         .bind(ROUTES.remove, cluster::remove)
         // Settings
-        .bind(ROUTES.config, async |AuthorizedClient(client)| config::show_settings(&client).await.map(SortedJson))
+        .bind(ROUTES.config, async |AuthorizedClient(client)| {
+            config::fetch_settings_report(&client).await.map(SortedJson)
+        })
         .bind_with_rest(ROUTES.set_config, set_config)
         .bind(ROUTES.clock, async |AuthorizedClient(client)| {
             SortedJson(clock::report_or_reset_clocks(&client, false).await)
@@ -36,7 +38,7 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind(ROUTES.reset_clock, async |AuthorizedClient(client)| {
             SortedJson(clock::report_or_reset_clocks(&client, true).await)
         })
-        .bind(ROUTES.upgrade, async |AuthorizedClient(client)| SortedJson(upgrade::upgrade_report(&client).await))
+        .bind(ROUTES.upgrade, async |AuthorizedClient(client)| SortedJson(upgrade::fetch_upgrade_report(&client).await))
         .bind(ROUTES.finish_upgrade, async |AuthorizedClient(client)| {
             upgrade::finish_upgrade(&client).await.map(SortedJson)
         })
@@ -52,13 +54,13 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind_with_rest(ROUTES.storage_rules, storage_rules::get_rules)
         .bind_with_rest(ROUTES.set_storage_rules, storage_rules::put_rules)
         // Replication
-        .bind(ROUTES.replication, replication::replication_report)
+        .bind(ROUTES.replication, replication::get_replication_report)
         .bind_with_rest(ROUTES.verify_replication, replication::verify_replication)
         .bind_with_rest(ROUTES.resync_replication, replication::resync_replication)
         .bind_with_rest(ROUTES.approve_replication, replication_approval::approve_destination)
         // Diagnosis and maintenance
         .bind(ROUTES.explain, async |AuthorizedClient(client), QueryParams(query)| {
-            explain::explain_placement(&client, &query).await.map(SortedJson)
+            explain::explain_and_queue_repairs(&client, &query).await.map(SortedJson)
         })
         .bind(ROUTES.access, async |gateway: Gateway, QueryParams(query)| {
             access::explain_access(&gateway, &query).await.map(SortedJson)
@@ -80,9 +82,15 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind(ROUTES.fsck_objects, async |gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest| {
             affected::find_affected_objects(&gateway, pass, request).await.map(SortedJson)
         })
-        .bind(ROUTES.gc, async |AuthorizedClient(client)| gc::garbage_report(&client, false).await.map(SortedJson))
-        .bind(ROUTES.gc_groups, async |AuthorizedClient(client)| gc::collect_garbage(&client).await.map(SortedJson))
-        .bind(ROUTES.gc_disks, async |AuthorizedClient(client)| gc::garbage_report(&client, true).await.map(SortedJson))
+        .bind(ROUTES.gc, async |AuthorizedClient(client)| {
+            gc::fetch_garbage_report(&client, false).await.map(SortedJson)
+        })
+        .bind(ROUTES.gc_groups, async |AuthorizedClient(client)| {
+            gc::run_gc_step_in_all_groups(&client).await.map(SortedJson)
+        })
+        .bind(ROUTES.gc_disks, async |AuthorizedClient(client)| {
+            gc::fetch_garbage_report(&client, true).await.map(SortedJson)
+        })
         .bind(ROUTES.early_gc, async |AuthorizedClient(client)| {
             gc::early_collection_report(&client, false).await.map(SortedJson)
         })
@@ -95,8 +103,12 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind(ROUTES.early_gc_disks, async |AuthorizedClient(client)| {
             gc::early_collection_report(&client, true).await.map(SortedJson)
         })
-        .bind(ROUTES.scrub, async |AuthorizedClient(client)| SortedJson(scrub::scrub_report(&client, false).await))
-        .bind(ROUTES.start_scrub, async |AuthorizedClient(client)| SortedJson(scrub::scrub_report(&client, true).await))
+        .bind(ROUTES.scrub, async |AuthorizedClient(client)| {
+            SortedJson(scrub::query_or_start_scrubs(&client, false).await)
+        })
+        .bind(ROUTES.start_scrub, async |AuthorizedClient(client)| {
+            SortedJson(scrub::query_or_start_scrubs(&client, true).await)
+        })
         .merge(identities::routes())
         .merge(backup::routes())
         .merge(restore::routes())

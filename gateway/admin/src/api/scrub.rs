@@ -5,11 +5,11 @@ use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::client::Client;
 use cairn_storage_base::types::{DiskEntry, DiskState};
 
-pub async fn scrub_report(client: &Client, start_scrub: bool) -> ScrubReport {
+pub async fn query_or_start_scrubs(client: &Client, start_scrub: bool) -> ScrubReport {
     let map = client.map();
     let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
     let scrubs = disks.map(|entry: &DiskEntry| async move {
-        let service = client.repair_disk(entry.id).filter(|_| client.is_up(entry.id));
+        let service = client.repair_service(entry.id).filter(|_| client.is_up(entry.id));
         let status = match service {
             Some(service) => service.scrub(start_scrub).await.ok(),
             None => None,

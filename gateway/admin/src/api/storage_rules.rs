@@ -1,13 +1,13 @@
 //! The rules for deduplication and compression.
 
-use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::call::to_sorted_json;
 use cairn_gateway_admin_types::settings::{NewStorageRules, StorageRules};
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::routing::extract::PathParams;
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, no_such_bucket};
 use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{BucketStorageRules, ClusterLevel, InvalidStorageRule, StorageRule};
@@ -31,8 +31,8 @@ pub(super) async fn put_rules(
     PathParams([bucket]): PathParams<1>,
     mut request: GatewayRequest,
 ) -> JsonResult<StorageRules> {
-    let change = serde_json::from_slice::<NewStorageRules>(&request.read_document(&gateway).await?);
-    let invalid = |error| S3Error::with(Code::InvalidArgument, format!("The rules are not valid: {error}"));
+    let change = serde_json::from_slice::<NewStorageRules>(&request.read_verified_body(&gateway).await?);
+    let invalid = |error| S3Error::with_message(Code::InvalidArgument, format!("The rules are not valid: {error}"));
     store_bucket_rules(&gateway, pass, &bucket, &change.map_err(invalid)?.rules).await?;
     load_bucket_rules(&gateway, pass, &bucket).await.map(SortedJson)
 }
@@ -60,7 +60,7 @@ fn decode_rules(bucket: &str, json: &[u8]) -> Result<BucketStorageRules, S3Error
             "The stored rules of {bucket} are malformed, so writes ignore them: {error}. \
              Replace them with PUT /_cairn/admin/v1/storage-rules/{bucket}."
         );
-        S3Error::with(Code::InternalError, message)
+        S3Error::with_message(Code::InternalError, message)
     })
 }
 
@@ -76,13 +76,13 @@ pub async fn store_bucket_rules(
 ) -> Result<(), S3Error> {
     check_level(gateway.cluster_level())?;
     let entry = find_active_bucket(gateway.client(pass), bucket).await?;
-    let text = encode_body(rules);
+    let text = to_sorted_json(rules);
     let value = (!rules.rules().is_empty()).then(|| text.clone().into());
     let command = Command::SetBucketSetting { bucket: entry.id, setting: BucketSetting::StorageRules, value };
     match gateway.client(pass).submit(entry.group, command).await? {
         Ok(_) => tracing::info!(bucket, rules = text, "the storage rules of a bucket were changed"),
         Err(Rejection::UnknownBucket) => return Err(no_such_bucket(bucket)),
-        Err(rejection) => return Err(unexpected_rejection(rejection)),
+        Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     }
     gateway.invalidate_bucket(bucket);
     Ok(())
@@ -90,12 +90,12 @@ pub async fn store_bucket_rules(
 
 pub(super) fn check_level(level: ClusterLevel) -> Result<(), S3Error> {
     let level_check = level.require(ClusterLevel::V4, "A storage rule");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))
 }
 
 /// Sets the part of `rule` that one of [`DEFAULT_RULE_SETTINGS`] names.
 pub(super) fn change_default_rule(rule: &mut StorageRule, name: &str, value: &str) -> Result<(), S3Error> {
-    let invalid = |error: InvalidStorageRule| S3Error::with(Code::InvalidArgument, error.to_string());
+    let invalid = |error: InvalidStorageRule| S3Error::with_message(Code::InvalidArgument, error.to_string());
     match name {
         "dedup" => rule.dedup = value.parse().map_err(invalid)?,
         "compression" => rule.compression = value.parse().map_err(invalid)?,

@@ -6,8 +6,8 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::client::upgrade::{self, LevelSurvey, NodeLevelSurvey, UpgradeError};
 use cairn_storage_base::types::ClusterLevel;
 
-pub async fn upgrade_report(client: &Client) -> UpgradeReport {
-    render_survey(&upgrade::survey_levels(client).await)
+pub async fn fetch_upgrade_report(client: &Client) -> UpgradeReport {
+    build_upgrade_report(&upgrade::survey_levels(client).await)
 }
 
 /// Finishes an upgrade by raising the cluster level, which enables newer storage formats, and returns the new upgrade
@@ -18,13 +18,13 @@ pub async fn upgrade_report(client: &Client) -> UpgradeReport {
 /// respond.
 pub async fn finish_upgrade(client: &Client) -> Result<UpgradeReport, S3Error> {
     match upgrade::finish_upgrade(client).await {
-        Ok(survey) => Ok(render_survey(&survey)),
+        Ok(survey) => Ok(build_upgrade_report(&survey)),
         Err(UpgradeError::Service(error)) => Err(error.into()),
-        Err(error) => Err(S3Error::with(Code::OperationAborted, error.to_string())),
+        Err(error) => Err(S3Error::with_message(Code::OperationAborted, error.to_string())),
     }
 }
 
-fn render_survey(survey: &LevelSurvey) -> UpgradeReport {
+fn build_upgrade_report(survey: &LevelSurvey) -> UpgradeReport {
     let node = |NodeLevelSurvey { node, report }: &NodeLevelSurvey| {
         let levels = report.as_ref().ok().map(|report| match report {
             Some(report) => (report.supported, report.levels.required),

@@ -38,8 +38,9 @@ const ENTRY_KINDS: [(&str, &str); 5] = [
 
 /// Builds the predicate on log entries from the query parameters.
 fn build_entry_filter(request: &ConsoleRequest) -> impl Fn(&Value) -> bool + use<> {
-    let texts = TEXT_FILTERS.map(|(name, _, fields)| (request.query_param(name).trim().to_lowercase(), fields));
-    let [kind, since, until] = ["kind", "since", "until"].map(|name| request.query_param(name).to_owned());
+    let texts =
+        TEXT_FILTERS.map(|(name, _, fields)| (request.query_param_or_empty(name).trim().to_lowercase(), fields));
+    let [kind, since, until] = ["kind", "since", "until"].map(|name| request.query_param_or_empty(name).to_owned());
     move |line| {
         let is_read = matches!(text_field(line, "method"), "GET" | "HEAD" | "OPTIONS" | "")
             || ["Get", "List"].iter().any(|verb| text_field(line, "operation").starts_with(verb));
@@ -73,7 +74,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
         return Ok(ConsolePage { title, content });
     };
     let before = request
-        .query_param("before")
+        .query_param_or_empty("before")
         .split_once('-')
         .and_then(|(file, offset)| file.parse().ok().zip(offset.parse().ok()));
     let results = request.gateway.query_audit_log(pass, before, PAGE_ROWS, build_entry_filter(request)).await.map_err(
@@ -96,11 +97,11 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             @if !has_files { " " (t("This gateway writes no audit file, so only the last 4 MiB of entries are available.")) }
         }
         form.card.controls role="search" {
-            @for (name, label, _) in TEXT_FILTERS { label { (t(label)) input name=(name) value=(request.query_param(name)) spellcheck="false"; } }
+            @for (name, label, _) in TEXT_FILTERS { label { (t(label)) input name=(name) value=(request.query_param_or_empty(name)) spellcheck="false"; } }
             @for (name, label) in [("since", t("From (UTC)")), ("until", t("To (UTC)"))] {
-                label { (label) input type="datetime-local" name=(name) value=(request.query_param(name)); }
+                label { (label) input type="datetime-local" name=(name) value=(request.query_param_or_empty(name)); }
             }
-            label { (t("Type")) select name="kind" { @for (kind, label) in ENTRY_KINDS { option value=(kind) selected[kind == request.query_param("kind")] { (t(label)) } } } }
+            label { (t("Type")) select name="kind" { @for (kind, label) in ENTRY_KINDS { option value=(kind) selected[kind == request.query_param_or_empty("kind")] { (t(label)) } } } }
             button.main { (t("Search")) }
         }
         p.hint role="status" {

@@ -18,25 +18,27 @@ use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form};
 fn find_requested_unit<'a>(request: &ConsoleRequest, status: &'a HealthReport) -> Result<NodeOrDisk<'a>, S3Error> {
     let nodes = status.nodes.iter().map(|node| NodeOrDisk::from_node(status, node));
     let mut units = nodes.chain(status.disks.iter().map(NodeOrDisk::from_disk));
-    let requested_unit =
-        units.find(|unit| unit.kind == request.query_param("kind") && unit.id == request.query_param("id"));
-    requested_unit.ok_or_else(|| S3Error::with(Code::InvalidArgument, t("The cluster has no such node or disk.")))
+    let requested_unit = units.find(|unit| {
+        unit.kind == request.query_param_or_empty("kind") && unit.id == request.query_param_or_empty("id")
+    });
+    requested_unit
+        .ok_or_else(|| S3Error::with_message(Code::InvalidArgument, t("The cluster has no such node or disk.")))
 }
 
 fn authorize_change(request: &ConsoleRequest) -> Result<AuthorizedPass, S3Error> {
     authorize_admin_action(
         request,
-        if matches!(request.query_param("action"), "drain" | "undrain") { DECOMMISSION } else { ROOT_ONLY },
+        if matches!(request.query_param_or_empty("action"), "drain" | "undrain") { DECOMMISSION } else { ROOT_ONLY },
     )
 }
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let pass = authorize_change(request)?;
-    let action = request.query_param("action");
-    let status = api::health_report(&request.gateway, pass).await?;
+    let action = request.query_param_or_empty("action");
+    let status = api::fetch_health_report(&request.gateway, pass).await?;
     let unit = find_requested_unit(request, &status)?;
     let preview = |force| {
-        let parsed = api::parse_change(unit.kind, &unit.id, action, force);
+        let parsed = api::parse_cluster_change(unit.kind, &unit.id, action, force);
         parsed.map(|(target, change)| api::preview_disk_change(&request.gateway, pass, target, change))
     };
     let mut new_map = preview(false)?.await;
@@ -73,7 +75,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
                 }
                 Ok(new_map) => {
                     (render_consequences(&status, new_map))
-                    (form::post_form(&unit.change_url(action), "", html! {
+                    (form::render_post_form(&unit.change_url(action), "", html! {
                         @if is_forced {
                             p.notice.bad { (t("This node or disk was not drained. Its data will be rebuilt from the other disks.")) }
                             (text_input(request, &tf("Type {name} to confirm", &[("name", &unit.name)]), "force"))
@@ -98,7 +100,7 @@ fn render_consequences(status: &HealthReport, new_map: &ClusterMap) -> Markup {
         new_map.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
     let copies_before = status.copies;
-    let copies_after = new_map.copy_count() as u64;
+    let copies_after = new_map.achievable_copy_count() as u64;
     let scheme = new_map.layout.scheme();
     html! {
         dl.outcome {
@@ -109,16 +111,16 @@ fn render_consequences(status: &HealthReport, new_map: &ClusterMap) -> Markup {
         @if scheme.is_some_and(|scheme| active.len() < scheme.width()) {
             p.notice.caution { (t("Afterwards, too few disks remain for all shards. Add a replacement first if you can.")) }
         }
-        @if copies_after < copies_before || active.len() < new_map.copy_count() || nodes < 3 && status.nodes.len() >= 3 {
+        @if copies_after < copies_before || active.len() < new_map.achievable_copy_count() || nodes < 3 && status.nodes.len() >= 3 {
             p.notice.caution { (t("Afterwards, one more failure can stop the cluster. Add a replacement first if you can.")) }
         }
     }
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let status = api::health_report(&request.gateway, authorize_change(request)?).await?;
+    let status = api::fetch_health_report(&request.gateway, authorize_change(request)?).await?;
     let unit = find_requested_unit(request, &status)?;
-    let mut call = match request.query_param("action") {
+    let mut call = match request.query_param_or_empty("action") {
         "drain" => routes::drain(unit.kind, &unit.id),
         "undrain" => routes::undrain(unit.kind, &unit.id),
         "remove" => routes::remove(unit.kind, &unit.id),
@@ -126,10 +128,13 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
     };
     if let Some(typed) = request.form.get("force") {
         if typed.trim() != unit.name {
-            return Err(S3Error::with(Code::InvalidArgument, t("The name does not match. Nothing was changed.")));
+            return Err(S3Error::with_message(
+                Code::InvalidArgument,
+                t("The name does not match. Nothing was changed."),
+            ));
         }
         // Do not force out a node or disk that has come back since the page was shown.
-        if !unit.is_up && request.query_param("action") != "undrain" {
+        if !unit.is_up && request.query_param_or_empty("action") != "undrain" {
             call = call.with_query("force", "");
         }
     }

@@ -36,10 +36,10 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
         remove: is_admin_action_allowed(request, ROOT_ONLY),
     };
     // Do not log auto-refresh polls: an open tab would fill the audit log.
-    if request.query_param("poll") == "1" {
+    if request.query_param_or_empty("poll") == "1" {
         request.trail().suppress_line();
     }
-    let status = tokio::time::timeout(STATUS_TIMEOUT, api::health_report(&request.gateway, pass)).await;
+    let status = tokio::time::timeout(STATUS_TIMEOUT, api::fetch_health_report(&request.gateway, pass)).await;
     Ok(ConsolePage {
         title: t("Cluster").to_owned(),
         content: render_status(status.ok().and_then(Result::ok).as_ref(), allowed),

@@ -28,10 +28,10 @@ const PIECE_STATE_SYMBOLS: [(PieceState, &str, &str); 4] = [
 ];
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let object_params = ["bucket", "key"].map(|name| (name, request.query_param(name)));
+    let object_params = ["bucket", "key"].map(|name| (name, request.query_param_or_empty(name)));
     let call = routes::explain().with_query("bucket", object_params[0].1).with_query("key", object_params[1].1);
     let placement = request.call_api(call.with_query("offset", request.query.get("after").unwrap_or("0"))).await?;
-    let status = api::health_report(&request.gateway, authorize_admin_action(request, INSPECT_DATA)?).await?;
+    let status = api::fetch_health_report(&request.gateway, authorize_admin_action(request, INSPECT_DATA)?).await?;
     let chunks = &placement.chunks;
     let title = t("Storage locations").to_owned();
     let is_coded = chunks.iter().any(|chunk| chunk.scheme().is_some());

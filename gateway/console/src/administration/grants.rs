@@ -6,7 +6,7 @@ use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use super::{confirm_withdrawal, next_page_link, render_list_heading, text_input};
+use super::{next_page_link, render_list_heading, render_withdrawal_prompt, text_input};
 use crate::formatting::render_time;
 use crate::language::t;
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, frame};
@@ -16,18 +16,19 @@ use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, frame};
 const PAGE_ROWS: usize = 200;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let [bucket, user, after] = ["bucket", "user", "after"].map(|name| (name, request.query_param(name).trim()));
+    let [bucket, user, after] =
+        ["bucket", "user", "after"].map(|name| (name, request.query_param_or_empty(name).trim()));
     let call =
         if bucket.1.is_empty() { routes::all_grants().with_query("after", after.1) } else { routes::grants(bucket.1) };
     let page = request.call_api(call.with_query("user", user.1)).await;
-    let skip: usize = request.query_param("skip").parse().unwrap_or(0);
+    let skip: usize = request.query_param_or_empty("skip").parse().unwrap_or(0);
     let content = html! {
         (render_list_heading(request, "grants", t("Grants"), Some(t("New grant")), html! {
             (text_input(request, t("User"), "user"))
             (text_input(request, t("Bucket"), "bucket"))
             (text_input(request, t("Key, or a prefix followed by *"), "key"))
             label.check { input type="checkbox" name="write" checked[request.form.has("write")]; (t("Also allow write and delete")) }
-            label { (t("Last day (UTC, optional)")) input type="date" name="until" value=(request.form_field("until")); }
+            label { (t("Last day (UTC, optional)")) input type="date" name="until" value=(request.form_field_or_empty("until")); }
             button.main { (t("Grant access")) }
         }))
         p.hint { (t("A grant gives another user access to specific objects without a policy. It does not allow listing.")) }
@@ -62,7 +63,7 @@ fn render_grant(grant: &GrantDetails) -> Markup {
                 " " code { (bucket) "/" (key) }
             }
             @if let Some(until) = &grant.until { span.hint { (t("until")) " " (render_time(until)) } }
-            (confirm_withdrawal(t("Revoke"), &form::post_form(&console_url("grants", &[]), "inline", html! {
+            (render_withdrawal_prompt(t("Revoke"), &form::render_post_form(&console_url("grants", &[]), "inline", html! {
                 (form::hidden_input("bucket", bucket)) (form::hidden_input("user_id", &grant.user_id))
                 // Percent-encoded, because a browser would normalize line breaks in the key.
                 (form::hidden_input("what", &uri_encode(key)))
@@ -73,22 +74,24 @@ fn render_grant(grant: &GrantDetails) -> Markup {
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let bucket = request.form_field("bucket").trim();
-    let done = match request.form_field("do") {
+    let bucket = request.form_field_or_empty("bucket").trim();
+    let done = match request.form_field_or_empty("do") {
         "make" => {
             let grant = NewGrant {
-                user: request.form_field("user").trim().to_owned(),
-                key: request.form_field("key").to_owned(),
+                user: request.form_field_or_empty("user").trim().to_owned(),
+                key: request.form_field_or_empty("key").to_owned(),
                 right: if request.form.has("write") { GrantRight::Write } else { GrantRight::Read },
                 until: request.form.get("until").filter(|day| !day.is_empty()).map(|day| format!("{day}T23:59:59Z")),
             };
             request.call_api(routes::grant(bucket, &grant)).await.map(|_| "saved")?
         }
         "revoke" => {
-            let key = percent_encoding::percent_decode_str(request.form_field("what")).decode_utf8_lossy();
+            let key = percent_encoding::percent_decode_str(request.form_field_or_empty("what")).decode_utf8_lossy();
             request
                 .call_api(
-                    routes::revoke(bucket).with_query("user", request.form_field("user_id")).with_query("key", key),
+                    routes::revoke(bucket)
+                        .with_query("user", request.form_field_or_empty("user_id"))
+                        .with_query("key", key),
                 )
                 .await
                 .map(|()| "removed")?

@@ -21,13 +21,13 @@ const MAX_LISTED_BUCKETS: &str = "50";
 
 /// Returns whether the page shows root's keys.
 pub(super) fn is_for_root(request: &ConsoleRequest) -> bool {
-    request.caller.is_root() && (request.path == "keys" || request.query_param("name") == request.caller.name)
+    request.caller.is_root() && (request.path == "keys" || request.query_param_or_empty("name") == request.caller.name)
 }
 
 /// Renders the form, which posts to `page_url`. With `is_rejected`, it is open and keeps the posted values.
 pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rejected: bool) -> Markup {
     let listing = request
-        .read_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_LISTED_BUCKETS))
+        .call_s3_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_LISTED_BUCKETS))
         .await
         .unwrap_or_default();
     let buckets = listing
@@ -45,7 +45,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rej
     html! {
         details.add open[is_rejected] {
             summary { (t("New access key")) }
-            (form::post_form(page_url, "", html! {
+            (form::render_post_form(page_url, "", html! {
                 div.fields {
                     label { (if is_root { t("Name") } else { t("Name (optional)") }) input name="description" maxlength="64" autocomplete="off" value=[draft.get("description")]; }
                     label { (t("Last day (UTC, optional)")) input type="date" name="until" value=[draft.get("until")]; }
@@ -60,7 +60,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rej
                 fieldset.group {
                     legend { (t("Buckets")) }
                     div.checks { @for name in buckets {
-                        label.check { input type="checkbox" name="bucket" value=(name) checked[checked_buckets(draft).any(|checked_name| checked_name == name)]; (name) }
+                        label.check { input type="checkbox" name="bucket" value=(name) checked[selected_buckets(draft).any(|checked_name| checked_name == name)]; (name) }
                     } }
                     label { (t("Other buckets, separated by commas")) input name="others" autocapitalize="none" spellcheck="false" value=[draft.get("others")]; }
                 }
@@ -71,7 +71,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rej
     }
 }
 
-fn checked_buckets(form: &RequestParams) -> impl Iterator<Item = &str> {
+fn selected_buckets(form: &RequestParams) -> impl Iterator<Item = &str> {
     form.0.iter().filter(|(name, _)| name == "bucket").map(|(_, value)| value.as_str())
 }
 
@@ -82,12 +82,15 @@ fn checked_buckets(form: &RequestParams) -> impl Iterator<Item = &str> {
 pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketScope>, S3Error> {
     let field = |name| form.get(name).unwrap_or_default().trim();
     let typed = field("others").split([',', ' ']).filter(|name| !name.is_empty());
-    let buckets: BTreeSet<String> = checked_buckets(form).chain(typed).map(str::to_owned).collect();
+    let buckets: BTreeSet<String> = selected_buckets(form).chain(typed).map(str::to_owned).collect();
     // A wildcard or a variable in a name would widen the policy.
     if let Some(name) = buckets.iter().find(|name| !bucket_name::is_valid(name)) {
-        return Err(S3Error::with(Code::InvalidBucketName, tf("“{name}” is not a bucket name.", &[("name", name)])));
+        return Err(S3Error::with_message(
+            Code::InvalidBucketName,
+            tf("“{name}” is not a bucket name.", &[("name", name)]),
+        ));
     }
-    let invalid = |message: &'static str| S3Error::with(Code::InvalidArgument, message);
+    let invalid = |message: &'static str| S3Error::with_message(Code::InvalidArgument, message);
     match (field("access"), buckets.is_empty()) {
         ("" | "all", true) => Ok(None),
         (access @ ("read" | "write"), false) => Ok(Some(BucketScope { buckets, may_write: access == "write" })),
@@ -99,8 +102,8 @@ pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketSc
 /// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
 /// `CreateAccessKey`.
 pub(super) async fn create_key(request: &ConsoleRequest, user: &[(&str, &str)]) -> Result<XmlElement, S3Error> {
-    let name = request.form_field("description").trim();
-    let until = request.form_field("until").trim();
+    let name = request.form_field_or_empty("description").trim();
+    let until = request.form_field_or_empty("until").trim();
     let expiry = format!("{until}T23:59:59Z");
     let mut key = vec![("Description", name)];
     key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
@@ -120,14 +123,14 @@ async fn create_application(
     key: &[(&str, &str)],
 ) -> Result<XmlElement, S3Error> {
     if name.is_empty() {
-        return Err(S3Error::with(Code::InvalidArgument, t("Enter a name for the application's user.")));
+        return Err(S3Error::with_message(Code::InvalidArgument, t("Enter a name for the application's user.")));
     }
     for bucket in &scope.buckets {
         // No policy can deny this request to root.
         match request.authorize_call(S3Call::get(bucket, "").with_query("policy", "")).await {
             Err(error) if error.code == Code::NoSuchBucket => {
                 let message = tf("The bucket {name} does not exist. Create it first.", &[("name", bucket)]);
-                return Err(S3Error::with(Code::InvalidArgument, message));
+                return Err(S3Error::with_message(Code::InvalidArgument, message));
             }
             result => result?,
         };
@@ -135,7 +138,7 @@ async fn create_application(
     let user = ("UserName", name);
     let policy = ("PolicyName", APPLICATION_POLICY);
     request.call_api(routes::add_application(name)).await.map_err(|error| match error.code {
-        Code::EntityAlreadyExists => S3Error::with(
+        Code::EntityAlreadyExists => S3Error::with_message(
             error.code,
             tf(
                 "The user {name} already exists. Choose another name, or add a key on that user's page.",
@@ -154,7 +157,7 @@ async fn create_application(
         drop(request.call_iam("DeleteUserPolicy", &[user, policy]).await);
         if request.call_iam("DeleteUser", &[user]).await.is_err() {
             let remedy = tf("The user {name} was left behind. Delete it before you try again.", &[("name", &name)]);
-            return Err(S3Error::with(error.code, format!("{} {remedy}", error.message())));
+            return Err(S3Error::with_message(error.code, format!("{} {remedy}", error.message())));
         }
     }
     created

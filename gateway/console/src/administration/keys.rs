@@ -7,7 +7,9 @@ use cairn_storage_base::types::now_ms;
 use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
 
-use super::{action_button, delete_button, key_form, list_members, may_offer_iam_action, render_iam_card};
+use super::{
+    action_button, delete_button_with_prompt, key_form, may_offer_iam_action, member_elements, render_iam_card,
+};
 use crate::formatting::render_time;
 use crate::language::t;
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, quick_start};
@@ -42,7 +44,7 @@ pub(super) async fn render_key_cards(
     listing: &Result<XmlElement, S3Error>,
     created_key: Option<&XmlElement>,
 ) -> Markup {
-    let is_rejected = request.action_error.is_some() && request.form_field("do") == "key";
+    let is_rejected = request.action_error.is_some() && request.form_field_or_empty("do") == "key";
     let form = if may_offer_iam_action(request, "CreateAccessKey") {
         Box::pin(key_form::render_form(request, page_url, is_rejected)).await
     } else {
@@ -56,7 +58,7 @@ pub(super) async fn render_key_cards(
             @if is_root {
                 p.hint { (t("Root's keys are never copied to a standby, so they stop working at a failover. Give each application a key for chosen buckets.")) }
             }
-            ul.entries { @for key in list_members(listing, "AccessKeyMetadata") {
+            ul.entries { @for key in member_elements(listing, "AccessKeyMetadata") {
                 @let id = key.child_text("AccessKeyId");
                  @let is_active = key.child_text("Status") == "Active";
                 @let name = decoded_field(key, "Description");
@@ -86,7 +88,7 @@ pub(super) async fn render_key_cards(
                         @else { (action_button(page_url, "key-on", id, t("Activate"))) }
                     }
                     @if may_offer_iam_action(request, "DeleteAccessKey") {
-                        (delete_button(page_url, "key-delete", id, t("Delete…"), t("Programs, logins and links that use this key stop working.")))
+                        (delete_button_with_prompt(page_url, "key-delete", id, t("Delete…"), t("Programs, logins and links that use this key stop working.")))
                     }
                 }
             } }
@@ -147,8 +149,8 @@ pub(super) async fn apply_key_action<'a>(
     request: &'a ConsoleRequest,
     params: Vec<(&'a str, &'a str)>,
 ) -> Result<Option<XmlElement>, S3Error> {
-    let key = ("AccessKeyId", request.form_field("what"));
-    let (action, key_params) = match request.form_field("do") {
+    let key = ("AccessKeyId", request.form_field_or_empty("what"));
+    let (action, key_params) = match request.form_field_or_empty("do") {
         "key" => return Ok(key_form::create_key(request, &params).await?.child("AccessKey").cloned()),
         "key-off" => ("UpdateAccessKey", vec![key, ("Status", "Inactive")]),
         "key-on" => ("UpdateAccessKey", vec![key, ("Status", "Active")]),

@@ -133,9 +133,9 @@ fn render_list_heading(
         div.head {
             h1 { (title) }
             @if let Some(new_label) = new_label {
-                details.new open[request.form_field("do") == "make"] {
+                details.new open[request.form_field_or_empty("do") == "make"] {
                     summary.button.main { (new_label) }
-                    (form::post_form(&console_url(page, &[]), "card", html! { (form::hidden_input("do", "make")) (fields) }))
+                    (form::render_post_form(&console_url(page, &[]), "card", html! { (form::hidden_input("do", "make")) (fields) }))
                 }
             }
         }
@@ -148,12 +148,12 @@ fn render_breadcrumbs(back: &str, list: &str, name: &str) -> Markup {
 
 /// Renders a text field that keeps its value when the form is rejected.
 fn text_input(request: &ConsoleRequest, label: &str, name: &str) -> Markup {
-    html! { label { (label) input name=(name) value=(request.form_field(name)) required autocapitalize="none" spellcheck="false" autocomplete="off"; } }
+    html! { label { (label) input name=(name) value=(request.form_field_or_empty(name)) required autocapitalize="none" spellcheck="false" autocomplete="off"; } }
 }
 
 /// Renders a button that posts the fields `do` (the action) and `what` (its target) to a page.
 fn action_button(page: &str, action: &str, target: &str, label: &str) -> Markup {
-    form::post_form(
+    form::render_post_form(
         page,
         "inline",
         html! { (form::hidden_input("what", target)) button name="do" value=(action) { (label) } },
@@ -161,18 +161,18 @@ fn action_button(page: &str, action: &str, target: &str, label: &str) -> Markup 
 }
 
 /// Hides the form that withdraws a permission behind a confirmation.
-fn confirm_withdrawal(label: &str, form: &Markup) -> Markup {
+fn render_withdrawal_prompt(label: &str, form: &Markup) -> Markup {
     html! { details.confirm { summary.button.quiet { (label) "…" } p { (t("This changes access immediately.")) } (form) } }
 }
 
 /// Like [`action_button`], for irreversible actions: asks for confirmation first.
-fn delete_button(page: &str, action: &str, target: &str, label: &str, warning: &str) -> Markup {
+fn delete_button_with_prompt(page: &str, action: &str, target: &str, label: &str, warning: &str) -> Markup {
     let fields =
         html! { (form::hidden_input("what", target)) button.bad name="do" value=(action) { (t("Yes, delete it")) } };
-    html! { details.confirm { summary.button.quiet { (label) } p { (warning) } (form::post_form(page, "", fields)) } }
+    html! { details.confirm { summary.button.quiet { (label) } p { (warning) } (form::render_post_form(page, "", fields)) } }
 }
 
 /// Returns the members of a list in an IAM response.
-fn list_members<'a>(response: &'a XmlElement, list: &str) -> Vec<&'a XmlElement> {
+fn member_elements<'a>(response: &'a XmlElement, list: &str) -> Vec<&'a XmlElement> {
     response.child(list).into_iter().flat_map(|list| list.children_named("member")).collect()
 }

@@ -23,7 +23,7 @@ const MAX_COUNTED_BUCKETS: &str = "1000";
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let is_administrator = is_admin_action_allowed(request, SERVER_INFO);
-    let is_poll = request.query_param("poll") == "1";
+    let is_poll = request.query_param_or_empty("poll") == "1";
     // Polls update only the administrator's figures. They are not logged: an open tab would fill the audit log.
     if is_poll {
         authorize_admin_action(request, SERVER_INFO)?;
@@ -39,7 +39,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let content = if is_administrator {
         let status = tokio::time::timeout(
             cluster::STATUS_TIMEOUT,
-            api::health_report(&request.gateway, authorize_admin_action(request, SERVER_INFO)?),
+            api::fetch_health_report(&request.gateway, authorize_admin_action(request, SERVER_INFO)?),
         );
         let status = status.await.ok().and_then(Result::ok);
         html! {
@@ -71,7 +71,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 /// Returns the number of buckets that the user can list, and whether there are more.
 async fn count_buckets(request: &ConsoleRequest) -> Option<(u64, bool)> {
     let listing =
-        Box::pin(request.read_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_COUNTED_BUCKETS)));
+        Box::pin(request.call_s3_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_COUNTED_BUCKETS)));
     let list = tokio::time::timeout(cluster::STATUS_TIMEOUT, listing).await.ok()?.ok()?;
     let count = list.child("Buckets").map_or(0, |buckets| buckets.children.len());
     Some((count as u64, !list.child_text("ContinuationToken").is_empty()))

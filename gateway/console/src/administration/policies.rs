@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
 
 use super::{
-    action_button, delete_button, fetch_iam_page, list_members, may_offer_iam_action, next_page_link,
+    action_button, delete_button_with_prompt, fetch_iam_page, may_offer_iam_action, member_elements, next_page_link,
     render_breadcrumbs, render_iam_card, render_list_heading, text_input,
 };
 use crate::formatting::render_time;
@@ -33,7 +33,7 @@ pub(super) fn render_policy_editor(request: &ConsoleRequest, text: &str, is_writ
 
 /// Returns the policy text posted from the editor, without the carriage returns that browsers add.
 pub(super) fn posted_policy_text(request: &ConsoleRequest) -> String {
-    request.form_field("document").replace("\r\n", "\n")
+    request.form_field_or_empty("document").replace("\r\n", "\n")
 }
 
 pub(super) fn decode_policy_document(document: &str) -> String {
@@ -54,7 +54,7 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
         }))
         table {
             thead { tr { th { (t("Name")) } th.number { (t("Attached to")) } } }
-            tbody { @for policy in list_members(&response, "Policies") { tr {
+            tbody { @for policy in member_elements(&response, "Policies") { tr {
                 td.long {
                     a href=(console_url("managed-policy", &[("arn", policy.child_text("Arn"))])) { (policy.child_text("PolicyName")) }
                     @if is_built_in(policy) { " " span.badge { (t("built-in")) } }
@@ -68,8 +68,8 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
 }
 
 pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let arn = ("PolicyArn", request.query_param("arn"));
-    let arn_param = ("arn", request.query_param("arn"));
+    let arn = ("PolicyArn", request.query_param_or_empty("arn"));
+    let arn_param = ("arn", request.query_param_or_empty("arn"));
     let page_url = console_url("managed-policy", &[arn_param]);
     let response = request.call_iam("GetPolicy", &[arn]).await?;
     let policy = response.child("Policy").ok_or(Code::InternalError)?;
@@ -83,7 +83,7 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
     let content = html! {
         (render_breadcrumbs(&console_url("policies", &[]), t("Policies"), name))
         h1 { (name) @if is_built_in(policy) { " " span.badge { (t("built-in")) } } }
-        (render_iam_card(&tf("Policy document ({version})", &[("version", &shown_version)]), &version, |response| form::post_form(&page_url, "", html! {
+        (render_iam_card(&tf("Policy document ({version})", &[("version", &shown_version)]), &version, |response| form::render_post_form(&page_url, "", html! {
             (render_policy_editor(request, &decode_policy_document(response.child("PolicyVersion").map_or("", |entry| entry.child_text("Document"))), may_offer("CreatePolicyVersion")))
             @if may_offer("CreatePolicyVersion") {
                 p.hint { (t("Saving creates a new default version that takes effect immediately. A policy can have up to five versions.")) }
@@ -91,13 +91,13 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
             }
         })))
         @if !is_built_in(policy) {
-            (render_iam_card(t("Versions"), &versions, |response| html! { ul.entries { @for version in list_members(response, "Versions") {
+            (render_iam_card(t("Versions"), &versions, |response| html! { ul.entries { @for version in member_elements(response, "Versions") {
                 @let id = version.child_text("VersionId");
                 li {
                     span { a href=(console_url("managed-policy", &[arn_param, ("version", id)])) { (id) } " " span.hint { (render_time(version.child_text("CreateDate"))) } }
                     @if id == default_version { span.badge.good { (t("default")) } } @else {
                         @if may_offer("SetDefaultPolicyVersion") { (action_button(&page_url, "use", id, t("Set as default"))) }
-                        @if may_offer("DeletePolicyVersion") { (delete_button(&page_url, "delete-version", id, t("Delete…"), t("The policy document is deleted permanently."))) }
+                        @if may_offer("DeletePolicyVersion") { (delete_button_with_prompt(&page_url, "delete-version", id, t("Delete…"), t("The policy document is deleted permanently."))) }
                     }
                 }
             } } }))
@@ -106,28 +106,30 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
             (render_iam_card(t("Attached to"), &holders, |response| html! {
                 ul.entries {
                     @for (list, element, page, kind) in [("PolicyUsers", "UserName", "user", t("User")), ("PolicyGroups", "GroupName", "group", t("Group"))] {
-                        @for entry in list_members(response, list) { li { a href=(console_url(page, &[("name", entry.child_text(element))])) { (entry.child_text(element)) } span.hint { (kind) } } }
+                        @for entry in member_elements(response, list) { li { a href=(console_url(page, &[("name", entry.child_text(element))])) { (entry.child_text(element)) } span.hint { (kind) } } }
                     }
-                    @for role in list_members(response, "PolicyRoles") { li { span { (role.child_text("RoleName")) } span.hint { (t("Role")) } } }
+                    @for role in member_elements(response, "PolicyRoles") { li { span { (role.child_text("RoleName")) } span.hint { (t("Role")) } } }
                 }
                 (next_page_link("managed-policy", &[arn_param], response.child_text("Marker")))
             }))
         }
         @if may_offer("DeletePolicy") {
-            (delete_button(&page_url, "delete", "", t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
+            (delete_button_with_prompt(&page_url, "delete", "", t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
         }
     };
     Ok(ConsolePage { title: name.to_owned(), content })
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let arn = ("PolicyArn", request.query_param("arn"));
-    let version = ("VersionId", request.form_field("what"));
+    let arn = ("PolicyArn", request.query_param_or_empty("arn"));
+    let version = ("VersionId", request.form_field_or_empty("what"));
     let text = posted_policy_text(request);
     let document = ("PolicyDocument", text.as_str());
-    let response = match request.form_field("do") {
+    let response = match request.form_field_or_empty("do") {
         "make" => {
-            request.call_iam("CreatePolicy", &[("PolicyName", request.form_field("name").trim()), document]).await?
+            request
+                .call_iam("CreatePolicy", &[("PolicyName", request.form_field_or_empty("name").trim()), document])
+                .await?
         }
         "save" => request.call_iam("CreatePolicyVersion", &[arn, document, ("SetAsDefault", "true")]).await?,
         "use" => request.call_iam("SetDefaultPolicyVersion", &[arn, version]).await?,

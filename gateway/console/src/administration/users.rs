@@ -9,8 +9,9 @@ use maud::html;
 
 use super::policy_cards::PolicyCardOwner;
 use super::{
-    ENABLE_USER, action_button, delete_button, fetch_iam_page, is_admin_action_allowed, keys, list_members,
-    may_offer_iam_action, next_page_link, render_breadcrumbs, render_iam_card, render_list_heading, text_input,
+    ENABLE_USER, action_button, delete_button_with_prompt, fetch_iam_page, is_admin_action_allowed, keys,
+    may_offer_iam_action, member_elements, next_page_link, render_breadcrumbs, render_iam_card, render_list_heading,
+    text_input,
 };
 use crate::formatting::render_time;
 use crate::language::t;
@@ -18,7 +19,7 @@ use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
 pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let response = fetch_iam_page(request, "ListUsers", &[]).await?;
-    let users = list_members(&response, "Users");
+    let users = member_elements(&response, "Users");
     let content = html! {
         (render_list_heading(request, "users", t("Users"), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
             (text_input(request, t("Name"), "name"))
@@ -53,7 +54,7 @@ pub(crate) async fn render_user_page(
     request: &ConsoleRequest,
     created_key: Option<&XmlElement>,
 ) -> Result<ConsolePage, S3Error> {
-    let name = request.query_param("name");
+    let name = request.query_param_or_empty("name");
     let page_url = console_url("user", &[("name", name)]);
     let user = [("UserName", name)];
     // A new secret must be shown even if other calls fail.
@@ -77,7 +78,7 @@ pub(crate) async fn render_user_page(
         h1 { (name) @if is_disabled == Some(true) { " " span.badge.bad { (t("disabled")) } } }
         (keys) (policies)
         (render_iam_card(t("Groups"), &groups, |response| html! {
-            ul.entries { @for group in list_members(response, "Groups") {
+            ul.entries { @for group in member_elements(response, "Groups") {
                 li { a href=(console_url("group", &[("name", group.child_text("GroupName"))])) { (group.child_text("GroupName")) } }
             } }
             p.hint { (t("A user inherits the policies of their groups. Add members on the group's page.")) }
@@ -90,17 +91,17 @@ pub(crate) async fn render_user_page(
             }
         }
         @if may_offer_iam_action(request, "DeleteUser") {
-            (delete_button(&page_url, "delete", "", t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
+            (delete_button_with_prompt(&page_url, "delete", "", t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
         }
     };
     Ok(ConsolePage { title: name.to_owned(), content })
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let name = request.query_param("name");
-    match request.form_field("do") {
+    let name = request.query_param_or_empty("name");
+    match request.form_field_or_empty("do") {
         "make" => {
-            let name = request.form_field("name").trim();
+            let name = request.form_field_or_empty("name").trim();
             request.call_iam("CreateUser", &[("UserName", name), ("OwnBuckets", "true")]).await?;
             return Ok(FormOutcome::Redirect(console_url("user", &[("name", name), ("done", "user")])));
         }

@@ -45,7 +45,7 @@ fn render_row(bucket: &DeletedBucket) -> Markup {
             }
             details.confirm {
                 summary.button { (t("Undelete")) "…" }
-                (form::post_form(&url, "controls", html! {
+                (form::render_post_form(&url, "controls", html! {
                     (id)
                     label { (t("Name")) input name="name" value=(bucket.name) required autocapitalize="none" spellcheck="false"; }
                     @if bucket.owner.is_none() { label { (t("Owner")) input name="owner" required autocapitalize="none" spellcheck="false"; } }
@@ -55,16 +55,16 @@ fn render_row(bucket: &DeletedBucket) -> Markup {
             details.confirm {
                 summary.button.quiet { (t("Purge…")) }
                 p { (tf("This discards {bucket} and its history: {amount}.", &[("bucket", &bucket.name), ("amount", &usage_text)])) " " (t("This cannot be undone.")) }
-                (form::post_form(&url, "", html! { (id) button.bad name="do" value="purge" { (t("Remove permanently")) } }))
+                (form::render_post_form(&url, "", html! { (id) button.bad name="do" value="purge" { (t("Remove permanently")) } }))
             }
         }
     }
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let bucket = request.bucket_param()?;
-    let id = request.form_field("id").parse().map_err(|_| Code::InvalidArgument)?;
-    match request.form_field("do") {
+    let bucket = request.require_bucket_param()?;
+    let id = request.form_field_or_empty("id").parse().map_err(|_| Code::InvalidArgument)?;
+    match request.form_field_or_empty("do") {
         "undelete" => {
             let [name, owner] =
                 ["name", "owner"].map(|field| request.form.get(field).map(|text| text.trim().to_owned()));
@@ -90,7 +90,7 @@ fn undeleted_page(UndeleteResponse { bucket, snapshot, warnings, .. }: &Undelete
             @for warning in warnings { p.notice.caution lang="en" { (warning) } }
             @if let Some(snapshot) = snapshot {
                 p { (tf("The snapshot {name} has its objects from before it was emptied.", &[("name", snapshot)])) }
-                (form::post_form(&console_url("history", &[("bucket", bucket), ("from", snapshot)]), "", html! {
+                (form::render_post_form(&console_url("history", &[("bucket", bucket), ("from", snapshot)]), "", html! {
                     button.main name="do" value="plan" { (t("Restore the objects…")) }
                 }))
             } @else {

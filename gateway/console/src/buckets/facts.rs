@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ConsoleRequest;
-use crate::exposure::{BucketExposure, read_exposure, read_subresource};
+use crate::exposure::{BucketExposure, fetch_public_access_state, read_subresource};
 
 /// Timeout for reading the settings, and again for counting. A metadata group that is down must not block the page.
 const FACTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +72,7 @@ pub(super) async fn collect_bucket_facts(request: &ConsoleRequest, buckets: &[&s
 async fn count_next_page(request: &ConsoleRequest, bucket: &str, mut count: ObjectCount) -> Option<ObjectCount> {
     let call = S3Call::get(bucket, "").with_query("list-type", "2").with_query("encoding-type", "url");
     let call = if count.is_partial() { call.with_query("continuation-token", count.next) } else { call };
-    let listing = request.read_xml_unaudited(call).await.ok()?;
+    let listing = request.call_s3_xml_unaudited(call).await.ok()?;
     for object in listing.children_named("Contents") {
         count.objects += 1;
         count.bytes = count.bytes.saturating_add(object.child_text("Size").parse().unwrap_or(0));
@@ -88,7 +88,7 @@ async fn read_setting_facts(request: &ConsoleRequest, bucket: &str) -> BucketRow
     BucketRowFacts {
         count: None,
         owner: owner.filter(|name| !name.is_empty()),
-        exposure: read_exposure(request, bucket).await,
+        exposure: fetch_public_access_state(request, bucket).await,
         is_versioned: read_subresource(request, bucket, "versioning")
             .await
             .map(|document| document.child_text("Status") == "Enabled"),

@@ -22,9 +22,9 @@ const MAX_LISTED_BUCKETS: &str = "10000";
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let call = S3Call::get("", "").with_query("max-buckets", MAX_LISTED_BUCKETS);
-    let after = request.query_param("after");
+    let after = request.query_param_or_empty("after");
     let list =
-        request.read_xml(if after.is_empty() { call } else { call.with_query("continuation-token", after) }).await;
+        request.call_s3_xml(if after.is_empty() { call } else { call.with_query("continuation-token", after) }).await;
     // A user who may not list buckets may still have access to some.
     let may_list = !list.as_ref().is_err_and(|error| error.code == Code::AccessDenied);
     let list = if may_list { list? } else { Default::default() };
@@ -36,11 +36,11 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             @if request.gateway.cluster_level() >= ClusterLevel::V5 { a.button.quiet href=(console_url("deleted-buckets", &[])) { (t("Deleted buckets")) } }
             details.new open[request.action_error.is_some() || (may_list && is_empty && after.is_empty())] {
                 summary.button.main { (t("New bucket")) }
-                (form::post_form(&console_url("buckets", &[]), "card", html! {
+                (form::render_post_form(&console_url("buckets", &[]), "card", html! {
                     input type="hidden" name="do" value="make";
                     label {
                         (t("Name"))
-                        input name="name" value=(request.form_field("name")) required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]"
+                        input name="name" value=(request.form_field_or_empty("name")) required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]"
                             autocapitalize="none" spellcheck="false" autocomplete="off" aria-describedby="name-rule";
                     }
                     p.hint id="name-rule" { (t("3 to 63 lowercase letters, digits, hyphens and dots. The name cannot be changed later.")) }
@@ -68,10 +68,10 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    if request.form_field("do") != "make" {
+    if request.form_field_or_empty("do") != "make" {
         return Err(Code::InvalidArgument.into());
     }
-    let name = request.form_field("name").trim();
+    let name = request.form_field_or_empty("name").trim();
     if name.is_empty() {
         return Err(Code::InvalidBucketName.into());
     }
@@ -85,15 +85,15 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
     }
     // In us-east-1, S3 lets an owner create an existing bucket again. That must not change its settings.
     if request.call_s3(S3Call::new(Method::HEAD, name, "")).await.is_ok() {
-        return Err(S3Error::with(Code::BucketAlreadyExists, t("A bucket with this name already exists.")));
+        return Err(S3Error::with_message(Code::BucketAlreadyExists, t("A bucket with this name already exists.")));
     }
-    request.read_xml(call).await?;
+    request.call_s3_xml(call).await?;
     let partial_failure = |error: S3Error| {
         let message = tf(
             "The bucket was created, but some of its settings could not be applied: {reason}",
             &[("reason", &error.message())],
         );
-        S3Error::with(error.code, message)
+        S3Error::with_message(error.code, message)
     };
     if limits.is_some() {
         quota::store_quota(request, name, limits).await.map_err(partial_failure)?;
@@ -101,9 +101,11 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
     // Object Lock enables versioning by itself.
     if enables_versioning && !enables_lock {
         let mut document = XmlDocument::new("VersioningConfiguration");
-        document.text("Status", "Enabled");
+        document.text_element("Status", "Enabled");
         request
-            .read_xml(S3Call::new(Method::PUT, name, "").with_query("versioning", "").with_document(document.finish()))
+            .call_s3_xml(
+                S3Call::new(Method::PUT, name, "").with_query("versioning", "").with_document(document.finish()),
+            )
             .await
             .map_err(partial_failure)?;
     }

@@ -24,9 +24,9 @@ struct BucketSortOrder<'a> {
 
 impl<'a> BucketSortOrder<'a> {
     fn from_request(request: &'a ConsoleRequest) -> Self {
-        let column =
-            Some(request.query_param("sort")).filter(|name| ["size", "objects", "owner", "created"].contains(name));
-        Self { column: column.unwrap_or("name"), is_descending: request.query_param("order") == "desc" }
+        let column = Some(request.query_param_or_empty("sort"))
+            .filter(|name| ["size", "objects", "owner", "created"].contains(name));
+        Self { column: column.unwrap_or("name"), is_descending: request.query_param_or_empty("order") == "desc" }
     }
 
     fn direction(self) -> &'static str {
@@ -53,8 +53,8 @@ pub(super) async fn render_bucket_table(request: &ConsoleRequest, list: XmlEleme
     let next = &list.child_text("ContinuationToken").to_owned();
     let mut buckets: Vec<_> =
         list.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket")).collect();
-    let search = request.query_param("search").trim();
-    let after = request.query_param("after");
+    let search = request.query_param_or_empty("search").trim();
+    let after = request.query_param_or_empty("after");
     let order = BucketSortOrder::from_request(request);
     let listed_count = buckets.len();
     let needle = search.to_lowercase();
@@ -65,7 +65,7 @@ pub(super) async fn render_bucket_table(request: &ConsoleRequest, list: XmlEleme
     }
     let matching = buckets.len();
     let pages = matching.div_ceil(PAGE_LEN).max(1);
-    let page = request.query_param("page").parse().unwrap_or(1_usize).clamp(1, pages);
+    let page = request.query_param_or_empty("page").parse().unwrap_or(1_usize).clamp(1, pages);
     let page_buckets: Vec<XmlElement> =
         buckets.into_iter().skip((page - 1) * PAGE_LEN).take(PAGE_LEN).cloned().collect();
     // Counting takes over the request's memory reservation, which has covered the list until now.

@@ -6,17 +6,17 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects};
+use cairn_gateway_console_calls::listing::{ListedObject, ListingDepth, list_objects_page};
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
-use cairn_gateway_protocol::bucket_name::without_view;
+use cairn_gateway_protocol::bucket_name::strip_view_suffix;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::{HeaderMap, Method};
 use maud::html;
 
 use super::copy_parts::{MultipartCopy, content_length, copy_part_len};
 use super::history;
-use crate::form::{self, hidden_input, running_total};
+use crate::form::{self, hidden_input, posted_total_plus};
 use crate::language::{format_number, t, tf};
 use crate::selection::{BATCH_DURATION, ObjectSelection};
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
@@ -36,24 +36,28 @@ pub(super) struct ObjectAddress<'a> {
 pub(crate) async fn render_copy_form(request: &ConsoleRequest, action: &str) -> Result<ConsolePage, S3Error> {
     let selection = ObjectSelection::from_form(request)?;
     let warning = if action == "move" { history::null_version_warning(request, &selection.bucket).await } else { None };
-    let (number, list) = selection.render_summary(request).await?;
+    let (number, list) = selection.count_and_render_summary(request).await?;
     let title = match action {
         "move" => tf("Move {what}", &[("what", &number)]),
         _ => tf("Copy {what}", &[("what", &number)]),
     };
-    let label = if selection.names().len() == 1 { t("New name, including folder") } else { t("Destination folder") };
+    let label = if selection.prefixes_and_keys().len() == 1 {
+        t("New name, including folder")
+    } else {
+        t("Destination folder")
+    };
     let content = html! {
         section.card.narrow {
             h1 { (title) }
             (list)
-            (form::post_form(&console_url(action, &[]), "", html! {
+            (form::render_post_form(&console_url(action, &[]), "", html! {
                 (selection.hidden_fields())
-                label { (t("Destination bucket")) input name="into" value=(request.form.get("into").unwrap_or(without_view(&selection.bucket))) required autocapitalize="none" spellcheck="false"; }
+                label { (t("Destination bucket")) input name="into" value=(request.form.get("into").unwrap_or(strip_view_suffix(&selection.bucket))) required autocapitalize="none" spellcheck="false"; }
                 label { (label) input name="to" value=(request.form.get("to").unwrap_or(replaced_prefix(&selection))) autocapitalize="none" spellcheck="false"; }
                 p.hint { (t("Objects at the destination are never overwritten. Metadata and tags are preserved; earlier versions stay where they are.")) }
                 label.check { input type="checkbox" name="skip" checked[request.form.has("skip")]; (t("Skip objects that exist at the destination, and keep their sources")) }
                 @if let Some(warning) = warning { p.notice { (warning) } }
-                div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(selection.folder_url("")) { (t("Cancel")) } }
+                div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(selection.folder_url_with_message("")) { (t("Cancel")) } }
             }))
         }
     };
@@ -63,26 +67,26 @@ pub(crate) async fn render_copy_form(request: &ConsoleRequest, action: &str) -> 
 /// Returns the part of the source keys that the destination replaces: the full name if one object or folder is
 /// selected, and otherwise the folder of the selection.
 fn replaced_prefix(selection: &ObjectSelection) -> &str {
-    if let [only] = selection.names()[..] { only } else { &selection.folder }
+    if let [only] = selection.prefixes_and_keys()[..] { only } else { &selection.folder }
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Result<FormOutcome, S3Error> {
-    if request.form_field("do") != action {
+    if request.form_field_or_empty("do") != action {
         return render_copy_form(request, action).await.map(FormOutcome::ShowPage);
     }
     let selection = ObjectSelection::from_form(request)?;
-    let names = selection.names();
+    let names = selection.prefixes_and_keys();
     let stem = replaced_prefix(&selection);
-    let dest_bucket = request.form_field("into").trim();
-    let mut dest_prefix = request.form_field("to").to_owned();
+    let dest_bucket = request.form_field_or_empty("into").trim();
+    let mut dest_prefix = request.form_field_or_empty("to").to_owned();
     let is_folder = dest_prefix.is_empty() || dest_prefix.ends_with('/');
     match (names.len() == 1 && selection.prefixes.is_empty(), is_folder) {
         (true, true) => dest_prefix.push_str(stem.rsplit('/').next().unwrap_or_default()),
         (false, false) => dest_prefix.push('/'),
         _ => {}
     }
-    let mut position = request.form_field("at").parse().unwrap_or(0_usize);
-    let mut after = request.form_field("after").to_owned();
+    let mut position = request.form_field_or_empty("at").parse().unwrap_or(0_usize);
+    let mut after = request.form_field_or_empty("after").to_owned();
     let skip_existing = request.form.has("skip");
     // Only a progress page posts a position.
     if !request.form.has("at") {
@@ -93,15 +97,15 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
     }
     let started = Instant::now();
     let mut done_count = 0;
-    let mut skipped = running_total(request, "skipped", 0);
-    let mut upload = serde_json::from_str::<MultipartCopy>(request.form_field("upload")).ok();
+    let mut skipped = posted_total_plus(request, "skipped", 0);
+    let mut upload = serde_json::from_str::<MultipartCopy>(request.form_field_or_empty("upload")).ok();
     let mut is_between_parts = false;
     while let Some(name) = names.get(position) {
         if is_between_parts || started.elapsed() >= BATCH_DURATION {
             let progress = serde_json::to_string(&upload).map_err(|_| Code::InternalError)?;
             let extra_fields = html! {
                 (hidden_input("into", dest_bucket)) (hidden_input("to", &dest_prefix)) (hidden_input("at", &position.to_string())) (hidden_input("after", &after))
-                (hidden_input("upload", &progress)) (hidden_input("part-size", request.form_field("part-size")))
+                (hidden_input("upload", &progress)) (hidden_input("part-size", request.form_field_or_empty("part-size")))
                 @if skip_existing { (hidden_input("skip", "on")) (hidden_input("skipped", &skipped.to_string())) }
             };
             return Ok(selection.progress_page(request, action, done_count, extra_fields));
@@ -114,7 +118,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
         } else {
             let token = std::mem::take(&mut after);
             let page =
-                list_objects(request, &selection.bucket, name, &token, OBJECTS_PER_STEP, ListingDepth::Recursive)
+                list_objects_page(request, &selection.bucket, name, &token, OBJECTS_PER_STEP, ListingDepth::Recursive)
                     .await?;
             (keys, after) = (page.objects.into_iter().map(|object| object.key).collect(), page.next);
         }
@@ -154,7 +158,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
         return Ok(FormOutcome::ShowPage(skipped_page(
             &selection,
             action,
-            running_total(request, "count", done_count as u64),
+            posted_total_plus(request, "count", done_count as u64),
             skipped,
         )));
     }
@@ -172,7 +176,7 @@ fn skipped_page(selection: &ObjectSelection, action: &str, done_count: u64, skip
                 @else { (tf("Copied: {count}.", &[("count", &format_number(done_count))])) }
                 " " (tf("Skipped because the destination exists: {count}.", &[("count", &format_number(skipped))]))
             }
-            a.button href=(selection.folder_url("")) { (t("Back to the folder")) }
+            a.button href=(selection.folder_url_with_message("")) { (t("Back to the folder")) }
         }
     };
     ConsolePage { title: title.to_owned(), content }
@@ -222,7 +226,7 @@ async fn check_destination(
         "The destination already exists for {count} of the objects. Nothing was changed.",
         &[("count", &format_number(conflicts))],
     );
-    Err(S3Error::with(Code::PreconditionFailed, message).detail("Destination", key))
+    Err(S3Error::with_message(Code::PreconditionFailed, message).with_detail("Destination", key))
 }
 
 fn check_outside_selection(
@@ -234,7 +238,7 @@ fn check_outside_selection(
     // A copy inside a selected folder would be listed and copied again.
     let is_inside = new_key == key || selection.prefixes.iter().any(|prefix| new_key.starts_with(prefix));
     if dest_bucket.is_empty() || (dest_bucket == selection.bucket && is_inside) {
-        return Err(S3Error::with(Code::InvalidArgument, t("Choose a destination outside the selection.")));
+        return Err(S3Error::with_message(Code::InvalidArgument, t("Choose a destination outside the selection.")));
     }
     Ok(())
 }
@@ -243,8 +247,8 @@ fn explain_stopped_copy(error: S3Error, key: &str) -> S3Error {
     let message = t(
         "The destination already exists, or the source has just changed. The objects that come before this one (folders first, then by name) were copied or moved. This one and the rest were not.",
     );
-    let error = if error.code == Code::PreconditionFailed { S3Error::with(error.code, message) } else { error };
-    error.detail("Destination", key)
+    let error = if error.code == Code::PreconditionFailed { S3Error::with_message(error.code, message) } else { error };
+    error.with_detail("Destination", key)
 }
 
 /// Copies or moves an object. If `upload` is set afterwards, the object is being copied in parts and more parts remain.
@@ -262,7 +266,7 @@ async fn copy_or_move_object(
         let rename = put()?
             .with_query("renameObject", "")
             .try_with_header("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
-        match request.read_xml(rename).await {
+        match request.call_s3_xml(rename).await {
             // The bucket is versioned: fall back to copying and deleting.
             Err(error) if error.code == Code::InvalidBucketState => {}
             renamed => return renamed.map(drop),
@@ -277,11 +281,13 @@ async fn copy_or_move_object(
         }
         *upload = None;
     } else {
-        request.read_xml(build_copy_call(put()?, source, "", &head)?).await?;
+        request.call_s3_xml(build_copy_call(put()?, source, "", &head)?).await?;
     }
     if is_move {
         let deleted = request
-            .read_xml(S3Call::new(Method::DELETE, bucket, key).try_with_header("if-match", header_text(&head, "etag"))?)
+            .call_s3_xml(
+                S3Call::new(Method::DELETE, bucket, key).try_with_header("if-match", header_text(&head, "etag"))?,
+            )
             .await;
         // A changed source must not be mistaken for an existing destination and skipped.
         deleted.map_err(

@@ -21,7 +21,7 @@ use crate::language::t;
 /// Returns the maximum bytes that one request copies. The form's `part-size` may lower this limit as far as S3's
 /// minimum part size.
 pub(super) fn copy_part_len(request: &ConsoleRequest) -> u64 {
-    request.form_field("part-size").parse::<u64>().unwrap_or(MAX_COPY_LEN).clamp(5 << 20, MAX_COPY_LEN)
+    request.form_field_or_empty("part-size").parse::<u64>().unwrap_or(MAX_COPY_LEN).clamp(5 << 20, MAX_COPY_LEN)
 }
 
 pub(super) fn content_length(head: &HeaderMap) -> u64 {
@@ -53,10 +53,13 @@ impl MultipartCopy {
         if request.call_s3(S3Call::new(Method::HEAD, destination.bucket, destination.key)).await.is_ok() {
             return Err(Code::PreconditionFailed.into());
         }
-        if request.read_xml(S3Call::get(bucket, key).with_query("annotation", "")).await?.child_text("AnnotationCount")
+        if request
+            .call_s3_xml(S3Call::get(bucket, key).with_query("annotation", ""))
+            .await?
+            .child_text("AnnotationCount")
             != "0"
         {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::NotImplemented,
                 t("An object of this size cannot be copied with its annotations."),
             ));
@@ -68,7 +71,7 @@ impl MultipartCopy {
         for (name, text) in metadata::document_to_headers(&metadata::metadata_to_document(head)) {
             create = create.try_with_header(&name, text)?;
         }
-        let tagging = request.read_xml(S3Call::get(bucket, key).with_query("tagging", "")).await?;
+        let tagging = request.call_s3_xml(S3Call::get(bucket, key).with_query("tagging", "")).await?;
         let mut tags = Vec::new();
         for tag in tagging.children_named("TagSet").flat_map(|set| &set.children) {
             tags.push(format!("{}={}", uri_encode(tag.child_text("Key")), uri_encode(tag.child_text("Value"))));
@@ -79,7 +82,7 @@ impl MultipartCopy {
         // As with CopyObject, an encrypted object stays encrypted, and the bucket's KMS key takes precedence.
         if header_text(head, encryption::SSE_HEADER) == "AES256" {
             let setting = request
-                .read_optional_xml(S3Call::get(destination.bucket, "").with_query("encryption", ""))
+                .call_s3_optional_xml(S3Call::get(destination.bucket, "").with_query("encryption", ""))
                 .await?
                 .unwrap_or_default();
             let default = setting.child("Rule").and_then(|rule| rule.child("ApplyServerSideEncryptionByDefault"));
@@ -87,7 +90,7 @@ impl MultipartCopy {
                 create = create.try_with_header(encryption::SSE_HEADER, "AES256")?;
             }
         }
-        let id = request.read_xml(create).await?.child_text("UploadId").to_owned();
+        let id = request.call_s3_xml(create).await?.child_text("UploadId").to_owned();
         Ok(Self {
             source_key: key.to_owned(),
             source_etag: header_text(head, "etag").to_owned(),
@@ -118,17 +121,17 @@ impl MultipartCopy {
             .with_query("partNumber", (self.part_etags.len() + 1).to_string());
         let part = part.try_with_header("x-amz-copy-source-range", &format!("bytes={first_byte}-{}", end - 1))?;
         let source = ObjectAddress { bucket, key: &self.source_key };
-        let copied = request.read_xml(with_copy_source(part, source, "", head)?).await?;
+        let copied = request.call_s3_xml(with_copy_source(part, source, "", head)?).await?;
         self.part_etags.push(copied.child_text("ETag").to_owned());
         if end < content_length(head) {
             return Ok(false);
         }
         let mut parts = XmlDocument::new("CompleteMultipartUpload");
         for (index, etag) in self.part_etags.iter().enumerate() {
-            parts.open("Part").display("PartNumber", index + 1).text("ETag", etag).close();
+            parts.open("Part").display_element("PartNumber", index + 1).text_element("ETag", etag).close();
         }
         request
-            .read_xml(
+            .call_s3_xml(
                 self.upload_call(Method::POST, destination)
                     .try_with_header("if-none-match", "*")?
                     .with_document(parts.finish()),
@@ -139,7 +142,7 @@ impl MultipartCopy {
 
     /// Aborts the upload, ignoring errors: the user should see the error that caused the abort.
     pub async fn abort(&self, request: &ConsoleRequest, destination: ObjectAddress<'_>) {
-        let _ = request.read_xml(self.upload_call(Method::DELETE, destination)).await;
+        let _ = request.call_s3_xml(self.upload_call(Method::DELETE, destination)).await;
     }
 
     fn upload_call(&self, method: Method, destination: ObjectAddress<'_>) -> S3Call {

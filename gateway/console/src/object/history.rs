@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions};
+use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions_page};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::runtime;
 use http::Method;
@@ -29,7 +29,7 @@ pub(super) async fn list_object_versions(
 ) -> Result<ListedVersionsPage, S3Error> {
     // The key itself sorts before all longer keys with that prefix.
     let marker = (if after.is_empty() { "" } else { key }, after);
-    let mut page = list_versions(request, bucket, key, marker, VERSIONS_PER_PAGE, ListingDepth::Recursive).await?;
+    let mut page = list_versions_page(request, bucket, key, marker, VERSIONS_PER_PAGE, ListingDepth::Recursive).await?;
     page.versions.retain(|entry| entry.key == key);
     page.next = page.next.filter(|(next, _)| next == key);
     Ok(page)
@@ -38,7 +38,7 @@ pub(super) async fn list_object_versions(
 /// Returns the warning that a write or delete replaces the null version, if versioning is suspended or the user may not
 /// read its status.
 pub(super) async fn null_version_warning(request: &ConsoleRequest, bucket: &str) -> Option<&'static str> {
-    let versioning = Box::pin(request.read_xml(S3Call::get(bucket, "").with_query("versioning", ""))).await.ok();
+    let versioning = Box::pin(request.call_s3_xml(S3Call::get(bucket, "").with_query("versioning", ""))).await.ok();
     let warning = t(
         "While versioning is suspended, this destroys any version of the key that was written without versioning. It cannot be undone.",
     );
@@ -74,7 +74,7 @@ pub(super) fn render_versions_table(
                             }
                             td.number.wide { @if let Some(bytes) = entry.size { (format_size(bytes)) } }
                             td.end {
-                                (form::post_form(&console_url("object", &object_params), "inline", html! {
+                                (form::render_post_form(&console_url("object", &object_params), "inline", html! {
                                     (hidden_input("version", &entry.version))
                                     @if entry.size.is_some() && !entry.is_current {
                                         @if let Some(warning) = warning {
@@ -116,14 +116,14 @@ pub(super) async fn copy_version(
 ) -> Result<(), S3Error> {
     let head =
         request.call_s3(S3Call::new(Method::HEAD, bucket, key).with_version(version)).await?.into_parts().0.headers;
-    request.read_xml(copy::build_copy_call(put, ObjectAddress { bucket, key }, version, &head)?).await.map(drop)
+    request.call_s3_xml(copy::build_copy_call(put, ObjectAddress { bucket, key }, version, &head)?).await.map(drop)
 }
 
 pub(crate) async fn render_compare_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
-    let key = request.key_param()?;
-    let a = ObjectPageContent::load(request, bucket, key, request.query_param("a")).await?;
-    let b = ObjectPageContent::load(request, bucket, key, request.query_param("b")).await?;
+    let bucket = request.require_bucket_param()?;
+    let key = request.require_key_param()?;
+    let a = ObjectPageContent::load(request, bucket, key, request.query_param_or_empty("a")).await?;
+    let b = ObjectPageContent::load(request, bucket, key, request.query_param_or_empty("b")).await?;
     let mut facts: BTreeMap<String, [String; 2]> = BTreeMap::new();
     for (side, details) in [&a, &b].into_iter().enumerate() {
         for (name, value) in details.detail_rows() {
@@ -143,7 +143,7 @@ pub(crate) async fn render_compare_page(request: &ConsoleRequest) -> Result<Cons
     let content = html! {
         (render_folder_breadcrumbs(bucket, folder_of(key), Some(key)))
         div.head { h1 { (title) } a.button href={ (console_url("object", &[("bucket", bucket), ("key", key)])) "#versions" } { (t("Versions")) } }
-        @if a.is_truncated() || b.is_truncated() { p.notice { (tf("Only the first {size} are compared.", &[("size", &format_size(MAX_PREVIEW_TEXT_LEN as u64))])) } }
+        @if a.is_preview_truncated() || b.is_preview_truncated() { p.notice { (tf("Only the first {size} are compared.", &[("size", &format_size(MAX_PREVIEW_TEXT_LEN as u64))])) } }
         (difference)
         table.compared {
             thead { tr { th { (t("Details")) } th { "A" } th { "B" } } }

@@ -68,7 +68,7 @@ fn decode_header_value(value: &HeaderValue) -> String {
 
 pub(super) async fn save_metadata(request: &ConsoleRequest, bucket: &str, key: &str) -> Result<(), S3Error> {
     let head = request.call_s3(S3Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
-    editor::check_unchanged(request, &to_indented_xml(&metadata_to_document(&head)))?;
+    editor::check_stored_unchanged(request, &to_indented_xml(&metadata_to_document(&head)))?;
     let put = S3Call::new(Method::PUT, bucket, key).try_with_header("x-amz-metadata-directive", "REPLACE")?;
     let mut put = copy::build_copy_call(put, ObjectAddress { bucket, key }, "", &head)?;
     for (name, text) in
@@ -81,5 +81,5 @@ pub(super) async fn save_metadata(request: &ConsoleRequest, bucket: &str, key: &
             None => put.try_with_header(&name, text)?,
         };
     }
-    request.read_xml(put).await.map(drop)
+    request.call_s3_xml(put).await.map(drop)
 }

@@ -74,7 +74,7 @@ impl<'a> ObjectPageContent<'a> {
     }
 
     /// Returns whether the text was truncated.
-    pub fn is_truncated(&self) -> bool {
+    pub fn is_preview_truncated(&self) -> bool {
         self.text.is_some() && self.len > MAX_PREVIEW_TEXT_LEN as u64
     }
 
@@ -108,7 +108,7 @@ impl<'a> ObjectPageContent<'a> {
             _ if self.len == 0 => return html! {},
             (_, Some(text)) => html! {
                 pre tabindex="0" { (text) }
-                @if self.is_truncated() { figcaption.hint { (tf("Showing the first {size}", &[("size", &format_size(MAX_PREVIEW_TEXT_LEN as u64))])) } }
+                @if self.is_preview_truncated() { figcaption.hint { (tf("Showing the first {size}", &[("size", &format_size(MAX_PREVIEW_TEXT_LEN as u64))])) } }
             },
             (Some(PreviewKind::Image), _) => html! { img src=(source) alt=(label); },
             (Some(PreviewKind::Video), _) => {
@@ -125,21 +125,21 @@ impl<'a> ObjectPageContent<'a> {
 }
 
 pub(crate) async fn render_page(request: &ConsoleRequest, shared_url: Option<&str>) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
-    let key = request.key_param()?;
+    let bucket = request.require_bucket_param()?;
+    let key = request.require_key_param()?;
     let warning = history::null_version_warning(request, bucket).await;
     // A view has one version of each key, which cannot be restored or removed here.
     let versions = if is_history_view(bucket) {
         None
     } else {
-        history::list_object_versions(request, bucket, key, request.query_param("after")).await.ok()
+        history::list_object_versions(request, bucket, key, request.query_param_or_empty("after")).await.ok()
     };
     let versions = versions.filter(|page| {
         page.versions.iter().any(|entry| entry.version != "null" || !entry.is_current || entry.size.is_none())
     });
     let folder = folder_of(key);
     let name = key.strip_prefix(folder).filter(|name| !name.is_empty()).unwrap_or(key);
-    let main = match ObjectPageContent::load(request, bucket, key, request.query_param("version")).await {
+    let main = match ObjectPageContent::load(request, bucket, key, request.query_param_or_empty("version")).await {
         Ok(object) => render_existing_object(request, name, &object, shared_url, warning).await,
         Err(error) if error.code == Code::NoSuchKey && versions.is_some() => html! {
             div.head { h1 { (name) } (undelete_button(bucket, key)) }
@@ -171,7 +171,7 @@ async fn render_existing_object(
 ) -> Markup {
     let url_params = &object.url_params;
     let [(_, bucket), (_, key), (_, version)] = *url_params;
-    let tags = request.read_xml(S3Call::get(bucket, key).with_query("tagging", "").with_version(version)).await;
+    let tags = request.call_s3_xml(S3Call::get(bucket, key).with_query("tagging", "").with_version(version)).await;
     let selection = ObjectSelection {
         bucket: bucket.to_owned(),
         folder: folder_of(key).to_owned(),
@@ -181,31 +181,31 @@ async fn render_existing_object(
     };
     let page_url = console_url("object", url_params);
     let empty_form = RequestParams::default();
-    let draft = |action| if request.form_field("do") == action { &request.form } else { &empty_form };
+    let draft = |action| if request.form_field_or_empty("do") == action { &request.form } else { &empty_form };
     html! {
         div.head {
             h1 { (name) }
             div.actions {
                 a.button.main href=(console_url("download", url_params)) download { (t("Download")) }
                 @if !is_history_view(bucket) { (super::administration::explain_link(request, bucket, key)) }
-                @if version.is_empty() { (form::post_form(&console_url("delete", &[]), "actions", html! { (selection.hidden_fields()) (selection_buttons(bucket)) })) }
+                @if version.is_empty() { (form::render_post_form(&console_url("delete", &[]), "actions", html! { (selection.hidden_fields()) (selection_buttons(bucket)) })) }
             }
         }
         @if !version.is_empty() {
             p.notice { (t("Version")) " " code { (version) } ". " a href=(console_url("object", &url_params[..2])) { (t("Show current version")) } }
         }
-        @if let Some(url) = shared_url { (render_shared_link(url, request.form_field("seconds").parse().unwrap_or(0))) }
+        @if let Some(url) = shared_url { (render_shared_link(url, request.form_field_or_empty("seconds").parse().unwrap_or(0))) }
         (object.render_preview())
         div.pair {
             section.card {
                 h2 { (t("Details")) }
                 dl { @for (name, value) in object.detail_rows() { div { dt { (name) } dd { (value) } } } }
                 @if version.is_empty() && !is_history_view(bucket) {
-                    details.add open[request.form_field("do") == "metadata"] {
+                    details.add open[request.form_field_or_empty("do") == "metadata"] {
                         summary { (t("Edit metadata")) }
                         p.hint { (t("Saving copies the object onto itself. The copy gets a new modification date and the bucket's default ACL and lock settings.")) }
                         @if let Some(warning) = warning { p.notice { (warning) } }
-                        (form::post_form(&page_url, "", html! {
+                        (form::render_post_form(&page_url, "", html! {
                             (editor::render_editor(metadata::METADATA_FIELDS, &metadata::metadata_to_document(&object.head), draft("metadata")))
                             button name="do" value="metadata" { (t("Save metadata")) }
                         }))
@@ -215,7 +215,7 @@ async fn render_existing_object(
             div {
                 section.card id="share" {
                     h2 { (t("Share")) }
-                    (form::post_form(&page_url, "row", html! {
+                    (form::render_post_form(&page_url, "row", html! {
                         label for="seconds" { (t("Valid for")) }
                         select id="seconds" name="seconds" { @for (name, seconds) in LINK_VALIDITY_PERIODS { option value=(seconds) selected[seconds == 86_400] { (t(name)) } } }
                         button name="do" value="share" { (t("Create link")) }
@@ -228,7 +228,7 @@ async fn render_existing_object(
                         @if is_history_view(bucket) {
                             dl { @for tag in tags.children_named("TagSet").flat_map(|set| set.children_named("Tag")) { div { dt { (tag.child_text("Key")) } dd { (tag.child_text("Value")) } } } }
                         } @else {
-                            (form::post_form(&page_url, "", html! { (editor::render_editor(TAG_FIELDS, &tags, draft("tags"))) button name="do" value="tags" { (t("Save tags")) } }))
+                            (form::render_post_form(&page_url, "", html! { (editor::render_editor(TAG_FIELDS, &tags, draft("tags"))) button name="do" value="tags" { (t("Save tags")) } }))
                         }
                     }
                 }
@@ -275,25 +275,25 @@ fn render_qr_code(url: &str) -> Markup {
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let bucket = request.bucket_param()?;
-    let key = request.key_param()?;
-    let version = request.query_param("version");
+    let bucket = request.require_bucket_param()?;
+    let key = request.require_key_param()?;
+    let version = request.query_param_or_empty("version");
     let redirect_with = |message| {
         FormOutcome::Redirect(console_url(
             "object",
             &[("bucket", bucket), ("key", key), ("version", version), ("done", message)],
         ))
     };
-    let chosen_version = request.form_field("version");
-    match request.form_field("do") {
+    let chosen_version = request.form_field_or_empty("version");
+    match request.form_field_or_empty("do") {
         "share" => Ok(FormOutcome::ShowPage(
             render_page(request, Some(&presign_share_url(request, bucket, key, version).await?)).await?,
         )),
         "tags" => {
             let call = |method| S3Call::new(method, bucket, key).with_query("tagging", "").with_version(version);
-            editor::check_unchanged(request, &to_indented_xml(&request.read_xml(call(Method::GET)).await?))?;
+            editor::check_stored_unchanged(request, &to_indented_xml(&request.call_s3_xml(call(Method::GET)).await?))?;
             request
-                .read_xml(call(Method::PUT).with_document(to_indented_xml(
+                .call_s3_xml(call(Method::PUT).with_document(to_indented_xml(
                     &editor::parse_posted_document(TAG_FIELDS, "Tagging", &request.form)?.document,
                 )))
                 .await?;
@@ -305,7 +305,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
             history::restore_version(request, bucket, key, chosen_version).await.map(|()| redirect_with("restored"))
         }
         "remove" if !chosen_version.is_empty() => {
-            request.read_xml(S3Call::new(Method::DELETE, bucket, key).with_version(chosen_version)).await?;
+            request.call_s3_xml(S3Call::new(Method::DELETE, bucket, key).with_version(chosen_version)).await?;
             if history::list_object_versions(request, bucket, key, "")
                 .await
                 .is_ok_and(|remaining| !remaining.versions.is_empty())
@@ -329,7 +329,7 @@ async fn presign_share_url(
     version: &str,
 ) -> Result<String, S3Error> {
     let seconds = request
-        .form_field("seconds")
+        .form_field_or_empty("seconds")
         .parse()
         .ok()
         .filter(|seconds| LINK_VALIDITY_PERIODS.iter().any(|(_, offered)| offered == seconds));

@@ -2,7 +2,7 @@
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersion, ListingDepth, list_versions};
+use cairn_gateway_console_calls::listing::{ListedVersion, ListingDepth, list_versions_page};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 
@@ -21,7 +21,7 @@ pub(super) async fn undelete_object(request: &ConsoleRequest, bucket: &str, key:
             remove_delete_markers(request, bucket, &entries[..newest], &entries[newest]).await?;
             Ok(FormOutcome::Redirect(console_url("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
         }
-        None if entries.len() == MAX_SEARCHED_VERSIONS => Err(S3Error::with(
+        None if entries.len() == MAX_SEARCHED_VERSIONS => Err(S3Error::with_message(
             Code::InvalidRequest,
             t("This object has too many delete markers. Restore a version from the list instead."),
         )),
@@ -40,7 +40,8 @@ async fn list_newest_versions(
     limit: usize,
 ) -> Result<Vec<ListedVersion>, S3Error> {
     // The key itself sorts before all longer keys with that prefix.
-    let mut entries = list_versions(request, bucket, key, ("", ""), limit, ListingDepth::Recursive).await?.versions;
+    let mut entries =
+        list_versions_page(request, bucket, key, ("", ""), limit, ListingDepth::Recursive).await?.versions;
     entries.retain(|entry| entry.key == key);
     Ok(entries)
 }
@@ -59,14 +60,14 @@ async fn remove_delete_markers(
             let put = S3Call::new(Method::PUT, bucket, key).try_with_header("if-none-match", "*")?;
             return copy_version(request, put, bucket, key, &target.version).await;
         }
-        request.read_xml(S3Call::new(Method::DELETE, bucket, key).with_version(&marker.version)).await?;
+        request.call_s3_xml(S3Call::new(Method::DELETE, bucket, key).with_version(&marker.version)).await?;
     }
     let current = list_newest_versions(request, bucket, key, 1).await?.pop();
     if current.is_some_and(|current| current.version == target.version && current.size.is_some()) {
         return Ok(());
     }
     let message = t("The object was not restored, because it has just been written or deleted again.");
-    Err(S3Error::with(Code::OperationAborted, message).detail("Key", key))
+    Err(S3Error::with_message(Code::OperationAborted, message).with_detail("Key", key))
 }
 
 /// Returns the newest point in history that has the object.
@@ -76,10 +77,13 @@ async fn find_point_in_history(request: &ConsoleRequest, bucket: &str, key: &str
             "This object has no earlier version, and the bucket's history could not be read: {reason}",
             &[("reason", &error.message())],
         );
-        S3Error::with(error.code, message)
+        S3Error::with_message(error.code, message)
     })?;
     let point = states.previous.filter(|state| state.object.is_some()).map(|state| state.point);
     point.ok_or_else(|| {
-        S3Error::with(Code::NoSuchVersion, t("Neither an earlier version nor the bucket's history has this object."))
+        S3Error::with_message(
+            Code::NoSuchVersion,
+            t("Neither an earlier version nor the bucket's history has this object."),
+        )
     })
 }

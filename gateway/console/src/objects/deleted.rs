@@ -4,8 +4,8 @@
 use cairn_gateway_admin_types::history::DeletedKeys;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions};
-use cairn_gateway_protocol::bucket_name::view_name;
+use cairn_gateway_console_calls::listing::{ListedVersionsPage, ListingDepth, list_versions_page};
+use cairn_gateway_protocol::bucket_name::history_view_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
@@ -43,7 +43,7 @@ pub(super) async fn render_deleted_tab(
         }
     };
     let tab_params =
-        [("bucket", bucket), ("deleted", "1"), ("folder", folder), ("filter", request.query_param("filter"))];
+        [("bucket", bucket), ("deleted", "1"), ("folder", folder), ("filter", request.query_param_or_empty("filter"))];
     let next = |position: &[(&str, &str)]| console_url("objects", &[&tab_params[..], position].concat());
     Ok(html! {
         @if let Some(error) = partial_error { p.notice.caution { (tf("This list may be incomplete: {reason}", &[("reason", &error.message())])) } }
@@ -61,11 +61,11 @@ pub(super) async fn render_deleted_tab(
                     }
                     @for entry in &history.keys {
                         tr {
-                            (name(&view_name(bucket, &entry.point), &entry.key))
+                            (name(&history_view_name(bucket, &entry.point), &entry.key))
                             td.number.wide { (format_size(entry.object.size)) }
                             td.wide { @if let Some(deleted) = &entry.deleted { (render_time(deleted)) } @else { (tf("after {point}", &[("point", &point_label(&entry.point))])) } }
                             td.end {
-                                (form::post_form(&console_url("history", &[tab_params[0], ("key", &entry.key)]), "", html! {
+                                (form::render_post_form(&console_url("history", &[tab_params[0], ("key", &entry.key)]), "", html! {
                                     (form::hidden_input("point", &entry.point)) button name="do" value="undelete" { (t("Undelete")) }
                                 }))
                             }
@@ -98,15 +98,15 @@ async fn list_current_markers(
     bucket: &str,
     prefix: &str,
 ) -> Result<ListedVersionsPage, S3Error> {
-    let versioning = request.read_xml_unaudited(S3Call::get(bucket, "").with_query("versioning", "")).await;
+    let versioning = request.call_s3_xml_unaudited(S3Call::get(bucket, "").with_query("versioning", "")).await;
     if request.query.has("start") || versioning.is_ok_and(|page| page.child_text("Status").is_empty()) {
         return Ok(empty_versions_page());
     }
-    let mut page = list_versions(
+    let mut page = list_versions_page(
         request,
         bucket,
         prefix,
-        (request.query_param("key"), request.query_param("version")),
+        (request.query_param_or_empty("key"), request.query_param_or_empty("version")),
         1_000,
         ListingDepth::OneLevel,
     )
@@ -124,5 +124,5 @@ async fn list_deleted_in_history(request: &ConsoleRequest, bucket: &str, prefix:
         .with_query("prefix", prefix)
         .with_query("delimiter", "/")
         .with_query("limit", ENTRIES_PER_PAGE);
-    request.call_api(call.with_query("start", request.query_param("start"))).await
+    request.call_api(call.with_query("start", request.query_param_or_empty("start"))).await
 }

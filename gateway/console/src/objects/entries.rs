@@ -99,7 +99,7 @@ pub(super) fn render_entries(location: FolderLocation<'_>, page: &ListedObjectsP
     let items: Vec<_> = folders.chain(objects).collect();
     let fields = html! { (hidden_input("bucket", location.bucket)) (hidden_input("folder", &uri_encode(location.folder))) (hidden_input("view", location.view)) };
     html! {
-        (form::post_form(&console_url("delete", &[]), "choice", html! {
+        (form::render_post_form(&console_url("delete", &[]), "choice", html! {
             (fields)
             @if location.view.is_empty() { (render_table(&items)) } @else { (render_grid(&items)) }
             div.chosen {

@@ -4,7 +4,7 @@
 mod deleted;
 mod entries;
 
-use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects_page};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
@@ -24,12 +24,12 @@ const ENTRIES_PER_PAGE: usize = 200;
 const GRID_ENTRIES_PER_PAGE: usize = 60;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
-    let filter = request.query_param("filter");
+    let bucket = request.require_bucket_param()?;
+    let filter = request.query_param_or_empty("filter");
     let is_deleted = request.query.has("deleted");
-    let folder = match request.query_param("new").trim_matches('/') {
-        "" => request.query_param("folder").to_owned(),
-        new => format!("{}{new}/", request.query_param("folder")),
+    let folder = match request.query_param_or_empty("new").trim_matches('/') {
+        "" => request.query_param_or_empty("folder").to_owned(),
+        new => format!("{}{new}/", request.query_param_or_empty("folder")),
     };
     // The size of the breadcrumb links grows quadratically with the folder's length.
     if folder.len() > MAX_KEY_LEN {
@@ -37,8 +37,11 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     }
     let folder = folder.as_str();
     let prefix = format!("{folder}{filter}");
-    let (view, page_len) =
-        if request.query_param("view") == "grid" { ("grid", GRID_ENTRIES_PER_PAGE) } else { ("", ENTRIES_PER_PAGE) };
+    let (view, page_len) = if request.query_param_or_empty("view") == "grid" {
+        ("grid", GRID_ENTRIES_PER_PAGE)
+    } else {
+        ("", ENTRIES_PER_PAGE)
+    };
     let page_url = |view: &str, after: &str| {
         console_url(
             "objects",
@@ -48,22 +51,28 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let list = if is_deleted {
         Box::pin(deleted::render_deleted_tab(request, bucket, folder, &prefix)).await?
     } else {
-        let listing =
-            list_objects(request, bucket, &prefix, request.query_param("after"), page_len, ListingDepth::OneLevel)
-                .await?;
+        let listing = list_objects_page(
+            request,
+            bucket,
+            &prefix,
+            request.query_param_or_empty("after"),
+            page_len,
+            ListingDepth::OneLevel,
+        )
+        .await?;
         let is_empty = listing.folders.is_empty() && listing.objects.is_empty();
         html! {
             @if is_empty {
                 div.empty {
                     @if !filter.is_empty() { p { (tf("No names start with “{filter}”.", &[("filter", &filter)])) } }
-                    @else if !request.query_param("after").is_empty() { p { (t("No more objects.")) } }
+                    @else if !request.query_param_or_empty("after").is_empty() { p { (t("No more objects.")) } }
                     @else { p { (t("No objects yet.")) } @if !is_history_view(bucket) { p.hint { (t("Drop files or folders anywhere on this page.")) } } }
                 }
             } @else {
                 (entries::render_entries(FolderLocation { bucket, folder, view }, &listing))
             }
             p.pages {
-                @if !request.query_param("after").is_empty() { a.button href=(page_url(view, "")) { (t("First page")) } " " }
+                @if !request.query_param_or_empty("after").is_empty() { a.button href=(page_url(view, "")) { (t("First page")) } " " }
                 @if !listing.next.is_empty() { a.button href=(page_url(view, &listing.next)) { (t("Next page")) } }
             }
         }
@@ -100,7 +109,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             @if !is_deleted {
                 div.views {
                     @for (name, label, icon) in [("", t("List view"), icons::LIST), ("grid", t("Grid view"), icons::GRID)] {
-                        a.tool href=(page_url(name, request.query_param("after"))) aria-label=(label) title=(label) aria-current=[(name == view).then_some("true")] { (icon.svg()) }
+                        a.tool href=(page_url(name, request.query_param_or_empty("after"))) aria-label=(label) title=(label) aria-current=[(name == view).then_some("true")] { (icon.svg()) }
                     }
                 }
             }
@@ -150,7 +159,7 @@ pub(crate) fn selection_buttons(bucket: &str) -> Markup {
 
 pub(crate) fn undelete_button(bucket: &str, key: &str) -> Markup {
     let button = html! { button name="do" value="undelete" { (t("Undelete")) } };
-    form::post_form(&console_url("object", &[("bucket", bucket), ("key", key)]), "", button)
+    form::render_post_form(&console_url("object", &[("bucket", bucket), ("key", key)]), "", button)
 }
 
 /// Renders the breadcrumbs and tabs of a bucket's pages.

@@ -50,7 +50,7 @@ pub(super) trait PageRoutes: Sized {
     ) -> Self;
 
     /// Adds a page without forms.
-    fn page(self, path: &str, render_page: impl for<'a> PageFn<'a, ConsolePage>) -> Self {
+    fn read_only_page(self, path: &str, render_page: impl for<'a> PageFn<'a, ConsolePage>) -> Self {
         self.page_with_form(path, render_page, reject_post)
     }
 }
@@ -134,7 +134,7 @@ pub(super) async fn not_found(http_request: Request) -> HandlerResult {
         }
         _ => return Err(Code::MethodNotAllowed.into()),
     };
-    Ok(render_response(&request, Err(S3Error::with(Code::NoSuchKey, t("Page not found.")))))
+    Ok(render_response(&request, Err(S3Error::with_message(Code::NoSuchKey, t("Page not found.")))))
 }
 
 /// A request whose form has been read.

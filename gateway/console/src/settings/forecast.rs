@@ -155,7 +155,7 @@ impl LifecycleForecast {
                 self.tag_lookups += 1;
                 let version = if is_latest { String::new() } else { format_version_id(record.version, record.null) };
                 object_tags = request
-                    .read_xml(S3Call::get(bucket, &key).with_query("tagging", "").with_version(&version))
+                    .call_s3_xml(S3Call::get(bucket, &key).with_query("tagging", "").with_version(&version))
                     .await
                     .ok();
             }

@@ -2,7 +2,7 @@
 
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{XmlElement, format_iso_8601, read_lifecycle};
+use cairn_gateway_protocol::xml::{XmlElement, format_iso_8601, parse_lifecycle_xml};
 use cairn_storage_api::meta::lifecycle::{Expiration, LifecycleRule, NoncurrentAge, TransitionTime};
 use maud::{Markup, html};
 
@@ -26,7 +26,7 @@ pub(super) async fn render_lifecycle_preview(
     if document.children.is_empty() {
         return Ok(html! { p.notice { (t("There are no rules, so nothing is deleted automatically.")) } });
     }
-    let rules = read_lifecycle(to_indented_xml(document).as_bytes())?;
+    let rules = parse_lifecycle_xml(to_indented_xml(document).as_bytes())?;
     for transition in rules.iter().flat_map(|rule| &rule.transitions).filter(|_| is_draft) {
         storage_class::check_enabled(&transition.class, request.gateway.settings())?;
     }
@@ -55,7 +55,7 @@ pub(super) async fn render_expected_deletions(
     bucket: &str,
     document: &XmlElement,
 ) -> Result<Option<Markup>, S3Error> {
-    let mut rules = read_lifecycle(to_indented_xml(document).as_bytes())?;
+    let mut rules = parse_lifecycle_xml(to_indented_xml(document).as_bytes())?;
     rules.retain(|rule| rule.enabled);
     if !rules
         .iter()

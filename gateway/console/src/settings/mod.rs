@@ -26,14 +26,14 @@ use maud::{Markup, html};
 use self::summary::SettingSummary;
 use self::table::{SETTING_FORMS, SettingKind, XmlSettingForm};
 use super::editor::{self, to_indented_xml};
-use super::exposure::{exposure_badge, read_exposure};
+use super::exposure::{exposure_badge, fetch_public_access_state};
 use super::language::{t, tf};
 use super::objects::render_bucket_tabs;
 use super::{ConsolePage, ConsoleRequest, FormOutcome, confirm, console_url, form, recovery};
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
-    let (title, help, content) = match request.query_param("of") {
+    let bucket = request.require_bucket_param()?;
+    let (title, help, content) = match request.query_param_or_empty("of") {
         "" => return Box::pin(render_overview(request, bucket)).await,
         "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::render_form(request, bucket)).await?),
         "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::render_form(request, bucket)).await?),
@@ -50,35 +50,35 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let bucket = request.bucket_param()?;
-    let name = request.query_param("of");
-    if request.form_field("do") == "save"
+    let bucket = request.require_bucket_param()?;
+    let name = request.query_param_or_empty("of");
+    if request.form_field_or_empty("do") == "save"
         && !confirm::is_confirmed(request)
         && let Some(confirmation) = Box::pin(confirmation_before_saving(request, bucket, name)).await?
     {
         return Ok(confirmation);
     }
     let mut id = String::new();
-    match (name, request.form_field("do")) {
+    match (name, request.form_field_or_empty("do")) {
         (_, "preview") => return Ok(FormOutcome::ShowPage(render_page(request).await?)),
         ("", "delete") => {
-            request.read_xml(S3Call::new(Method::DELETE, bucket, "")).await?;
+            request.call_s3_xml(S3Call::new(Method::DELETE, bucket, "")).await?;
             return Ok(FormOutcome::Redirect(console_url("buckets", &[("done", "removed")])));
         }
-        ("policy", "save") => policy::save_policy(request, bucket).await?,
+        ("policy", "save") => policy::save_or_delete_policy(request, bucket).await?,
         ("public", "save") => Box::pin(public_read::save_public_read(request, bucket)).await?,
         ("quota", "save") => Box::pin(quota::store_quota(request, bucket, quota::parse_posted_quota(request)?)).await?,
         ("storage", "save") => Box::pin(storage::save_storage_rules(request, bucket)).await?,
         (_, "save") => id = Box::pin(XmlSettingForm::find_by_name(name)?.save(request, bucket)).await?,
         (_, "remove") if XmlSettingForm::find_by_name(name)?.kind != SettingKind::Permanent => {
             let setting = XmlSettingForm::find_by_name(name)?;
-            let stored = setting.load_stored(request, bucket, request.query_param("id")).await?;
-            editor::check_unchanged(request, &to_indented_xml(&stored))?;
-            request.read_xml(setting.build_call(Method::DELETE, bucket, request.query_param("id"))).await?;
+            let stored = setting.load_stored(request, bucket, request.query_param_or_empty("id")).await?;
+            editor::check_stored_unchanged(request, &to_indented_xml(&stored))?;
+            request.call_s3_xml(setting.build_call(Method::DELETE, bucket, request.query_param_or_empty("id"))).await?;
         }
         _ => return Err(Code::InvalidArgument.into()),
     }
-    let done = if request.form_field("do") == "save" { "saved" } else { "removed" };
+    let done = if request.form_field_or_empty("do") == "save" { "saved" } else { "removed" };
     Ok(FormOutcome::Redirect(console_url("settings", &[("bucket", bucket), ("of", name), ("id", &id), ("done", done)])))
 }
 
@@ -104,11 +104,11 @@ async fn confirmation_before_saving(
                     )
                 }));
             }
-            !is_filled && setting.kind == SettingKind::Deletable && setting.is_set(request, bucket).await?
+            !is_filled && setting.kind == SettingKind::Deletable && setting.fetch_is_configured(request, bucket).await?
         }
         Err(_) => {
             name == "policy"
-                && request.form_field("policy").trim().is_empty()
+                && request.form_field_or_empty("policy").trim().is_empty()
                 && !policy::load_policy_text(request, bucket).await?.is_empty()
         }
     };
@@ -133,7 +133,7 @@ fn replication_targets<'a>(request: &'a ConsoleRequest, bucket: &str) -> Vec<&'a
 
 /// Returns the URL of the current page.
 fn current_page_url(request: &ConsoleRequest) -> String {
-    console_url("settings", &["bucket", "of", "id"].map(|name| (name, request.query_param(name))))
+    console_url("settings", &["bucket", "of", "id"].map(|name| (name, request.query_param_or_empty(name))))
 }
 
 /// Renders the submit buttons. Preview comes first, so that the Enter key previews instead of saving.
@@ -150,7 +150,7 @@ async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<Conso
     let limits = quota::load_quota_usage(request, bucket)
         .await
         .map(|usage| summary::summarize_quota(usage.unwrap_or_default().quota));
-    let exposure = Box::pin(read_exposure(request, bucket)).await;
+    let exposure = Box::pin(fetch_public_access_state(request, bucket)).await;
     let mut cards = vec![
         (
             "public",
@@ -196,7 +196,7 @@ async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<Conso
         details.card {
             summary { (t("Delete this bucket…")) }
             p { (t("The bucket must be empty, including earlier versions. Its name becomes available to others.")) " " (recovery_text) }
-            (form::post_form(&current_page_url(request), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
+            (form::render_post_form(&current_page_url(request), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
         }
     };
     Ok(ConsolePage { title: format!("{} · {bucket}", t("Settings")), content })
@@ -205,7 +205,7 @@ async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<Conso
 impl XmlSettingForm {
     fn find_by_name(name: &str) -> Result<&'static Self, S3Error> {
         let matching = SETTING_FORMS.iter().find(|setting| setting.name == name);
-        matching.ok_or_else(|| S3Error::with(Code::NoSuchKey, t("Page not found.")))
+        matching.ok_or_else(|| S3Error::with_message(Code::NoSuchKey, t("Page not found.")))
     }
 
     fn build_call(&self, method: Method, bucket: &str, id: &str) -> S3Call {
@@ -218,20 +218,20 @@ impl XmlSettingForm {
         if self.kind == SettingKind::ById && id.is_empty() {
             return Ok(XmlElement::default());
         }
-        Ok(request.read_optional_xml(self.build_call(Method::GET, bucket, id)).await?.unwrap_or_default())
+        Ok(request.call_s3_optional_xml(self.build_call(Method::GET, bucket, id)).await?.unwrap_or_default())
     }
 
     /// Whether a deletable configuration exists, or ABAC is enabled.
-    async fn is_set(&self, request: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
+    async fn fetch_is_configured(&self, request: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
         let document =
-            request.read_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
+            request.call_s3_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
         Ok(if self.name == "abac" { document.child_text("Status") == "Enabled" } else { !document.children.is_empty() })
     }
 
     /// Summarizes the setting for its card in the overview.
     async fn load_summary(&self, request: &ConsoleRequest, bucket: &str) -> Result<SettingSummary, S3Error> {
         let document =
-            request.read_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
+            request.call_s3_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
         Ok(summary::summarize_document(self.name, self.root_element, &document))
     }
 
@@ -241,7 +241,7 @@ impl XmlSettingForm {
         let mut token = String::new();
         loop {
             let list = request
-                .read_xml(S3Call::get(bucket, "").with_query(self.name, "").with_query("continuation-token", token))
+                .call_s3_xml(S3Call::get(bucket, "").with_query(self.name, "").with_query("continuation-token", token))
                 .await?;
             ids.extend(
                 list.children_named(self.root_element).map(|configuration| configuration.child_text("Id").to_owned()),
@@ -254,7 +254,7 @@ impl XmlSettingForm {
         Ok(html! {
             nav.pills aria-label=(t(self.title)) {
                 @for id in ids.iter().map(String::as_str).chain([""]) {
-                    a.button href=(console_url("settings", &[("bucket", bucket), ("of", self.name), ("id", id)])) aria-current=[(id == request.query_param("id")).then_some("page")] {
+                    a.button href=(console_url("settings", &[("bucket", bucket), ("of", self.name), ("id", id)])) aria-current=[(id == request.query_param_or_empty("id")).then_some("page")] {
                         @if id.is_empty() { (t("New configuration")) } @else { (id) }
                     }
                 }
@@ -263,9 +263,9 @@ impl XmlSettingForm {
     }
 
     async fn render_form(&self, request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-        let stored = self.load_stored(request, bucket, request.query_param("id")).await?;
+        let stored = self.load_stored(request, bucket, request.query_param_or_empty("id")).await?;
         let empty_form = RequestParams::default();
-        let draft = if request.form_field("do") == "remove" { &empty_form } else { &request.form };
+        let draft = if request.form_field_or_empty("do") == "remove" { &empty_form } else { &request.form };
         let is_lifecycle = self.name == "lifecycle";
         let preamble = if self.kind == SettingKind::ById {
             self.render_id_links(request, bucket).await?
@@ -289,11 +289,11 @@ impl XmlSettingForm {
         };
         Ok(html! {
             (preamble)
-            (form::post_form(&current_page_url(request), "card", html! { (controls) (submit_buttons(is_lifecycle)) }))
+            (form::render_post_form(&current_page_url(request), "card", html! { (controls) (submit_buttons(is_lifecycle)) }))
             @if self.kind != SettingKind::Permanent && !stored.children.is_empty() {
                 details.card {
                     summary { (t("Remove this configuration…")) }
-                    (form::post_form(&current_page_url(request), "", html! { (editor::stored_hash_field(draft, &to_indented_xml(&stored))) button.bad name="do" value="remove" { (t("Remove permanently")) } }))
+                    (form::render_post_form(&current_page_url(request), "", html! { (editor::stored_hash_field(draft, &to_indented_xml(&stored))) button.bad name="do" value="remove" { (t("Remove permanently")) } }))
                 }
             }
         })
@@ -305,26 +305,28 @@ impl XmlSettingForm {
             editor::parse_posted_document(self.fields, self.root_element, &request.form)?;
         let id = document.child_text("Id").to_owned();
         let id = id.as_str();
-        if !["", id].contains(&request.query_param("id")) {
+        if !["", id].contains(&request.query_param_or_empty("id")) {
             let message = t("The name cannot be changed. Create a new configuration and remove this one.");
-            return Err(S3Error::with(Code::InvalidArgument, message));
+            return Err(S3Error::with_message(Code::InvalidArgument, message));
         }
         let stored = self.load_stored(request, bucket, id).await?;
-        if id == request.query_param("id") || !stored.children.is_empty() {
-            editor::check_unchanged(request, &to_indented_xml(&stored))?;
+        if id == request.query_param_or_empty("id") || !stored.children.is_empty() {
+            editor::check_stored_unchanged(request, &to_indented_xml(&stored))?;
         }
         if self.name == "replication" && !request.form.has("xml") {
             replication::from_form_document(&mut document, &stored, &replication_targets(request, bucket))?;
         }
-        if self.name == "tagging" && Self::find_by_name("abac")?.is_set(request, bucket).await.unwrap_or(false) {
+        if self.name == "tagging"
+            && Self::find_by_name("abac")?.fetch_is_configured(request, bucket).await.unwrap_or(false)
+        {
             apply_tag_changes(request, bucket, &stored, &document).await?;
         } else if !is_filled && self.kind == SettingKind::Deletable {
-            request.read_xml(self.build_call(Method::DELETE, bucket, id)).await?;
+            request.call_s3_xml(self.build_call(Method::DELETE, bucket, id)).await?;
         } else if is_filled || self.kind == SettingKind::ById || !stored.children.is_empty() {
             // An untouched empty form is not saved, because it would suspend versioning, and such a bucket never
             // becomes unversioned again.
             request
-                .read_xml(self.build_call(Method::PUT, bucket, id).with_document(to_indented_xml(&document)))
+                .call_s3_xml(self.build_call(Method::PUT, bucket, id).with_document(to_indented_xml(&document)))
                 .await?;
         }
         Ok(id.to_owned())
@@ -344,12 +346,12 @@ async fn apply_tag_changes(
     if !children.is_empty() {
         let tags = to_indented_xml(&XmlElement { name: "Tags".to_owned(), children, ..XmlElement::default() });
         request
-            .read_xml(call(Method::POST).with_document(format!("<TagResourceRequest>{tags}</TagResourceRequest>")))
+            .call_s3_xml(call(Method::POST).with_document(format!("<TagResourceRequest>{tags}</TagResourceRequest>")))
             .await?;
     }
     for tag in &old {
         if new.iter().all(|new_tag| new_tag.child_text("Key") != tag.child_text("Key")) {
-            request.read_xml(call(Method::DELETE).with_query("tagKeys", tag.child_text("Key"))).await?;
+            request.call_s3_xml(call(Method::DELETE).with_query("tagKeys", tag.child_text("Key"))).await?;
         }
     }
     Ok(())

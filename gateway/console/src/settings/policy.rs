@@ -57,21 +57,23 @@ fn posted_draft(request: &ConsoleRequest) -> Option<String> {
     request.form.get("policy").map(|text| text.trim().replace("\r\n", "\n"))
 }
 
-pub(super) async fn save_policy(request: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
-    editor::check_unchanged(request, &load_policy_text(request, bucket).await?)?;
+pub(super) async fn save_or_delete_policy(request: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
+    editor::check_stored_unchanged(request, &load_policy_text(request, bucket).await?)?;
     let text = posted_draft(request).ok_or(Code::InvalidArgument)?;
     let call = if text.is_empty() {
         policy_call(Method::DELETE, bucket)
     } else {
         policy_call(Method::PUT, bucket).with_document(text)
     };
-    request.read_xml(call).await.map(drop)
+    request.call_s3_xml(call).await.map(drop)
 }
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let stored = load_policy_text(request, bucket).await?;
     let text = posted_draft(request).unwrap_or_else(|| stored.clone());
-    let key = Some(request.form_field("key")).filter(|key| (1..=1_024).contains(&key.len())).unwrap_or("example.txt");
+    let key = Some(request.form_field_or_empty("key"))
+        .filter(|key| (1..=1_024).contains(&key.len()))
+        .unwrap_or("example.txt");
     let preview = match request.action_error {
         None => Box::pin(render_policy_preview(request, bucket, key, &text, text.trim() != stored.trim())).await?,
         Some(_) => html! {},
@@ -84,7 +86,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Resul
     }]});
     Ok(html! {
         (preview)
-        (form::post_form(&current_page_url(request), "card", html! {
+        (form::render_post_form(&current_page_url(request), "card", html! {
             (editor::stored_hash_field(&request.form, &stored))
             label { (t("Policy (JSON)")) textarea.code name="policy" rows="14" spellcheck="false" { "\n" (text) } }
             details.add { summary { (t("Example: alice may list and read")) } pre { (format!("{example:#}")) } }
@@ -110,7 +112,7 @@ async fn render_policy_preview(
         check_block_public_policy(&settings, is_public_policy)?;
     }
     let simulation = PolicySimulation::new(access, (!text.is_empty()).then(|| text.to_owned().into())).await?;
-    let (preview_principals, is_partial) = Box::pin(preview_principals(request, text)).await?;
+    let (preview_principals, is_partial) = Box::pin(load_principals_to_preview(request, text)).await?;
     let mut rows = Vec::new();
     for (name, principal) in preview_principals {
         tokio::task::yield_now().await;
@@ -148,7 +150,10 @@ async fn render_policy_preview(
 }
 
 /// Returns the principals to preview, and whether some users were left out.
-async fn preview_principals(request: &ConsoleRequest, policy: &str) -> Result<(Vec<(String, Caller)>, bool), S3Error> {
+async fn load_principals_to_preview(
+    request: &ConsoleRequest,
+    policy: &str,
+) -> Result<(Vec<(String, Caller)>, bool), S3Error> {
     let user_arn_prefix = format!("arn:aws:iam::{ACCOUNT_ID}:user/");
     let mut arns: BTreeSet<&str> = policy.split('"').filter(|word| word.starts_with(&user_arn_prefix)).collect();
     let mut is_partial = arns.len() > MAX_PREVIEW_USERS;

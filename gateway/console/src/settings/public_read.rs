@@ -8,7 +8,7 @@ use http::Method;
 use maud::{Markup, html};
 
 use super::{current_page_url, policy};
-use crate::exposure::{BucketExposure, exposure_badge, read_exposure, read_subresource};
+use crate::exposure::{BucketExposure, exposure_badge, fetch_public_access_state, read_subresource};
 use crate::form::{self, hidden_input};
 use crate::language::{msg, t, tf};
 use crate::{ConsoleRequest, console_url};
@@ -42,7 +42,7 @@ async fn explain_blocking_setting(request: &ConsoleRequest, bucket: &str, is_on:
 
 pub(super) async fn save_public_read(request: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
     let old = load_policy(request, bucket).await?;
-    let should_enable = match request.form_field("public") {
+    let should_enable = match request.form_field_or_empty("public") {
         "on" => true,
         "off" => false,
         _ => return Err(Code::InvalidArgument.into()),
@@ -52,18 +52,18 @@ pub(super) async fn save_public_read(request: &ConsoleRequest, bucket: &str) -> 
         return Ok(());
     }
     if should_enable && let Some(message) = explain_blocking_setting(request, bucket, false).await {
-        return Err(S3Error::with(Code::AccessDenied, message));
+        return Err(S3Error::with_message(Code::AccessDenied, message));
     }
     let call = match new {
         Some(text) => policy::policy_call(Method::PUT, bucket).with_document(text),
         None => policy::policy_call(Method::DELETE, bucket),
     };
-    request.read_xml(call).await.map(drop)
+    request.call_s3_xml(call).await.map(drop)
 }
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let is_on = is_public_read_on(request, bucket).await?;
-    let exposure = read_exposure(request, bucket).await;
+    let exposure = fetch_public_access_state(request, bucket).await;
     let obstacle = explain_blocking_setting(request, bucket, is_on).await;
     let may_change = request.authorize_call(policy::policy_call(Method::PUT, bucket)).await.is_ok();
     let is_enabled = may_change && (is_on || obstacle.is_none());
@@ -75,7 +75,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Resul
     Ok(html! {
         section.card.public-read {
             // Turning the switch on only leads to the warning.
-            @if is_on { (form::post_form(&current_page_url(request), "row", html! { (hidden_input("do", "save")) (hidden_input("public", "off")) (switch) })) }
+            @if is_on { (form::render_post_form(&current_page_url(request), "row", html! { (hidden_input("do", "save")) (hidden_input("public", "off")) (switch) })) }
             @else { form.row method="get" action=(console_url("settings", &[])) { (hidden_input("bucket", bucket)) (hidden_input("of", "public")) (hidden_input("confirm", "1")) (switch) } }
             @if let Some(obstacle) = &obstacle {
                 p.notice.caution { (obstacle) " " a href=(settings_url("publicAccessBlock")) { (t("Block public access")) } }
@@ -92,7 +92,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Resul
                     p { strong { (tf("Make {bucket} public?", &[("bucket", &bucket)])) } }
                     p { (t("Anyone who can reach this server and knows or guesses a key can download that object. This includes objects that are uploaded later.")) }
                 }
-                (form::post_form(&current_page_url(request), "row", html! {
+                (form::render_post_form(&current_page_url(request), "row", html! {
                     (hidden_input("public", "on"))
                     button.bad name="do" value="save" { (t("Make public")) }
                     a.button.quiet href=(current_page_url(request)) { (t("Cancel")) }

@@ -46,14 +46,15 @@ pub async fn store_quota(request: &ConsoleRequest, bucket: &str, new_quota: Opti
 /// # Errors
 /// `InvalidArgument`.
 pub fn parse_posted_quota(request: &ConsoleRequest) -> Result<Option<Quota>, S3Error> {
-    let field = |name| Some(request.form_field(name).trim()).filter(|text| !text.is_empty());
+    let field = |name| Some(request.form_field_or_empty(name).trim()).filter(|text| !text.is_empty());
     let bytes = field("bytes").map(|text| text.parse().map(|ByteSize(bytes)| bytes)).transpose();
     match (bytes, field("objects").map(str::parse).transpose()) {
         (Ok(None), Ok(None)) => Ok(None),
         (Ok(bytes), Ok(objects)) => Ok(Some(Quota { bytes, objects })),
-        _ => {
-            Err(S3Error::with(Code::InvalidArgument, t("Enter a size such as 10 GiB, and a whole number of objects.")))
-        }
+        _ => Err(S3Error::with_message(
+            Code::InvalidArgument,
+            t("Enter a size such as 10 GiB, and a whole number of objects."),
+        )),
     }
 }
 
@@ -76,7 +77,7 @@ pub fn render_quota_fields(request: &ConsoleRequest, stored: Quota) -> Markup {
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let stored = load_quota_usage(request, bucket).await?.unwrap_or_default().quota;
-    Ok(form::post_form(
+    Ok(form::render_post_form(
         &current_page_url(request),
         "card",
         html! { (render_quota_fields(request, stored)) (submit_buttons(false)) },

@@ -31,14 +31,14 @@ pub(super) fn render_controls(
 
 fn to_form_document(stored: &XmlElement, targets: &[&str]) -> XmlElement {
     let mut document = stored.clone();
-    for rule in children_named(&mut document, "Rule") {
+    for rule in children_named_mut(&mut document, "Rule") {
         if rule.child_text("CairnPaused") == "true" {
             set_child_text(rule, "Status", "Enabled");
         }
         // The form omits this switch when it is off, which means the same.
         rule.children
             .retain(|child| child.name != "ExistingObjectReplication" || child.child_text("Status") == "Enabled");
-        for destination in children_named(rule, "Destination") {
+        for destination in children_named_mut(rule, "Destination") {
             let (target, bucket) = target_and_bucket(destination, targets);
             set_child_text(destination, "Account", "");
             set_child_text(destination, "Target", &target);
@@ -58,7 +58,7 @@ pub(super) fn from_form_document(
     stored: &XmlElement,
     targets: &[&str],
 ) -> Result<(), S3Error> {
-    for rule in children_named(document, "Rule") {
+    for rule in children_named_mut(document, "Rule") {
         if rule.child_text("CairnPaused") == "true" {
             if rule.child_text("Status") == "Disabled" {
                 return Err(invalid_argument(t("A rule can be paused or disabled, but not both.")));
@@ -69,7 +69,7 @@ pub(super) fn from_form_document(
             stored.children_named("Rule").find(|previous| previous.child_text("ID") == rule.child_text("ID"));
         let previous = previous.and_then(|previous| previous.child("Destination"));
         let incomplete = || invalid_argument(t("Choose a target and enter a destination bucket for each rule."));
-        let destination = children_named(rule, "Destination").next().ok_or_else(incomplete)?;
+        let destination = children_named_mut(rule, "Destination").next().ok_or_else(incomplete)?;
         let chosen = (destination.child_text("Target").to_owned(), destination.child_text("Bucket").trim().to_owned());
         set_child_text(destination, "Target", "");
         match (chosen.0.as_str(), chosen.1.as_str(), previous) {
@@ -104,7 +104,7 @@ fn target_and_bucket(destination: &XmlElement, targets: &[&str]) -> (String, Str
     (target.to_owned(), bucket.to_owned())
 }
 
-fn children_named<'a>(parent: &'a mut XmlElement, name: &'a str) -> impl Iterator<Item = &'a mut XmlElement> {
+fn children_named_mut<'a>(parent: &'a mut XmlElement, name: &'a str) -> impl Iterator<Item = &'a mut XmlElement> {
     parent.children.iter_mut().filter(move |child| child.name == name)
 }
 

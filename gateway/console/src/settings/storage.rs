@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use cairn_gateway_admin::api::storage_rules;
-use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::call::to_sorted_json;
 use cairn_gateway_admin_types::settings::StorageRules;
 use cairn_gateway_console_calls::call::S3Call;
 use cairn_gateway_core::request::GatewayRequest;
@@ -55,9 +55,9 @@ pub(super) async fn load_summary(request: &ConsoleRequest, bucket: &str) -> Resu
 
 pub(super) async fn save_storage_rules(request: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
     let stored = load_storage_rules(request, bucket).await?.rules;
-    editor::check_unchanged(request, &encode_body(&stored))?;
+    editor::check_stored_unchanged(request, &to_sorted_json(&stored))?;
     let rules = &parse_posted_rules(request, &stored)
-        .map_err(|error| S3Error::with(Code::InvalidArgument, error.to_string()))?;
+        .map_err(|error| S3Error::with_message(Code::InvalidArgument, error.to_string()))?;
     let handler = |s3_request: GatewayRequest| async move {
         Box::pin(storage_rules::store_bucket_rules(
             &request.gateway,
@@ -81,7 +81,7 @@ fn parse_posted_rules(
     }
     let mut rules = Vec::new();
     for number in 0..=stored.rules().len() {
-        let field = |name: &str| request.form_field(&format!("{name}-{number}")).to_owned();
+        let field = |name: &str| request.form_field_or_empty(&format!("{name}-{number}")).to_owned();
         rules.push(BucketStorageRule {
             prefix: field("prefix"),
             suffix: field("suffix"),
@@ -101,7 +101,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Resul
     let StorageRules { rules, default, encrypted, .. } = load_storage_rules(request, bucket).await?;
     let new = BucketStorageRule::default();
     let fields = html! {
-        (editor::stored_hash_field(&request.form, &encode_body(&rules)))
+        (editor::stored_hash_field(&request.form, &to_sorted_json(&rules)))
         @for (number, rule) in rules.rules().iter().chain([&new]).enumerate() {
             fieldset.group {
                 legend { @if rule.is_empty() { (t("New rule")) } @else { (tf("Rule {number}", &[("number", &(number + 1))])) } }
@@ -114,7 +114,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Resul
     };
     Ok(html! {
         @if encrypted { p.notice.bad { (t("This bucket encrypts all new objects, so its rules have no effect.")) } }
-        (form::post_form(&current_page_url(request), "card", fields))
+        (form::render_post_form(&current_page_url(request), "card", fields))
     })
 }
 

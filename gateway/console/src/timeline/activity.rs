@@ -73,7 +73,7 @@ pub(super) async fn render_window_chart(request: &ConsoleRequest, bucket: &str) 
     if request.gateway.cluster_level() < ClusterLevel::V5 {
         return html! {};
     }
-    let last = request.query_param("last").parse::<u64>().ok();
+    let last = request.query_param_or_empty("last").parse::<u64>().ok();
     let from_ms = last.map(|seconds| now_ms().saturating_sub(seconds.saturating_mul(SECOND_MS)));
     let activity = match request
         .call_api(routes::activity(bucket).with_query("bins", MAX_BARS).with_optional_query("from-ms", from_ms))
@@ -91,7 +91,7 @@ pub(super) async fn render_window_chart(request: &ConsoleRequest, bucket: &str) 
             h2 { (t("Writes and deletes")) }
             nav.pills aria-label=(t("Time range")) {
                 @for (seconds, label) in [("", t("Whole window")), ("86400", t("Last day")), ("3600", t("Last hour")), ("300", t("Last 5 minutes"))] {
-                    a.button.compact href=(console_url("history", &[("bucket", bucket), ("last", seconds)])) aria-current=[(seconds == request.query_param("last")).then_some("true")] { (label) }
+                    a.button.compact href=(console_url("history", &[("bucket", bucket), ("last", seconds)])) aria-current=[(seconds == request.query_param_or_empty("last")).then_some("true")] { (label) }
                 }
             }
             (render_chart(&activity, None, &url))
@@ -115,7 +115,7 @@ pub(super) async fn render_chart_around(
     };
     html! {
         div.card {
-            (render_chart(&activity, Some(at_ms), &|_, start_ms| scope.changes_url(bucket, &format_point(start_ms))))
+            (render_chart(&activity, Some(at_ms), &|_, start_ms| scope.changes_url(bucket, &format_history_timestamp(start_ms))))
             p.hint { (t("The shaded part is after the chosen time. Click a bar to start at that second instead.")) }
         }
     }
@@ -163,9 +163,9 @@ fn render_chart(
 pub(super) async fn find_point_before_burst(request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
     let series = ActivitySeries::ALL
         .into_iter()
-        .find(|series| series.name() == request.query_param("before"))
+        .find(|series| series.name() == request.query_param_or_empty("before"))
         .ok_or(Code::InvalidArgument)?;
-    let number = |name: &str| request.query_param(name).parse::<u64>().map_err(|_| Code::InvalidArgument);
+    let number = |name: &str| request.query_param_or_empty(name).parse::<u64>().map_err(|_| Code::InvalidArgument);
     let mut range_ms = number("start")?..number("end")?;
     let mut peak = 0;
     for _ in 0..MAX_SEARCH_REQUESTS {
@@ -187,7 +187,7 @@ pub(super) async fn find_point_before_burst(request: &ConsoleRequest, bucket: &s
             break;
         }
     }
-    Ok(format_point(start_ms))
+    Ok(format_history_timestamp(start_ms))
 }
 
 /// Extends a burst from `start_ms` back through the `earlier` seconds, and returns its new start.
@@ -203,7 +203,7 @@ fn burst_start(earlier: &[ActivityBin], series: ActivitySeries, mut start_ms: u6
 }
 
 /// Formats a time as the history API takes it: `20261227T101500Z`.
-fn format_point(at_ms: u64) -> String {
+fn format_history_timestamp(at_ms: u64) -> String {
     format_iso_8601(at_ms).replace(".000", "").replace(['-', ':'], "")
 }
 

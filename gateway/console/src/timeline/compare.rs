@@ -2,7 +2,7 @@
 
 use cairn_gateway_admin_types::history::{ChangeKind, KeyDifference, ObjectSummary};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_protocol::bucket_name::{parse_history_point, view_name};
+use cairn_gateway_protocol::bucket_name::{history_view_name, parse_history_point};
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::history::HistoryPoint;
 use maud::{Markup, html};
@@ -30,7 +30,7 @@ pub(super) async fn render_changes_page(
             (render_bucket_tabs(bucket, "", "history"))
             h1 { (title) }
             p.notice.caution role="alert" { (t("This name is both an object and a folder. Choose one.")) }
-            ul.plain { @for scope in RestoreScope::candidates(request.query_param("prefix")) { li { a href=(scope.changes_url(bucket, point)) { (scope.label()) } } } }
+            ul.plain { @for scope in RestoreScope::candidates_for_path(request.query_param_or_empty("prefix")) { li { a href=(scope.changes_url(bucket, point)) { (scope.label()) } } } }
         };
         return Ok(ConsolePage { title, content });
     };
@@ -41,7 +41,7 @@ pub(super) async fn render_changes_page(
         _ => html! {},
     };
     let prefix = scope.path.as_str();
-    let after = request.query_param("after");
+    let after = request.query_param_or_empty("after");
     let call = routes::diff(bucket)
         .with_query("from", point)
         .with_query("to", "now")
@@ -55,14 +55,14 @@ pub(super) async fn render_changes_page(
     }
     let changes = &diff.changes;
     let next = diff.next.as_deref();
-    let view = view_name(bucket, point);
+    let view = history_view_name(bucket, point);
     let page_url = scope.changes_url(bucket, point);
     let is_unchanged = changes.is_empty() && next.is_none() && after.is_empty();
     let content = html! {
         (render_bucket_tabs(bucket, "", "history"))
         div.head {
             h1 { (title) }
-            (form::post_form(&page_url, "row", html! {
+            (form::render_post_form(&page_url, "row", html! {
                 a.button href=(console_url("objects", &[("bucket", &view)])) { (t("Browse")) }
                 @if !is_unchanged { (RestoreMode::MissingOnly.plan_button()) (RestoreMode::Everything.plan_button()) }
             }))
@@ -88,11 +88,11 @@ pub(super) async fn render_changes_page(
         @if let Some(next) = next {
             p.pages { a.button href=(scope.changes_url_with(bucket, &[("from", point), ("after", next)])) { (t("Next page")) } }
         }
-        details.card open[request.form_field("do") == "fork"] {
+        details.card open[request.form_field_or_empty("do") == "fork"] {
             summary { (t("Fork into a new bucket…")) }
             p { (t("The new bucket gets all objects as they were then, without copying their data. Both buckets can then change independently.")) }
-            (form::post_form(&page_url, "controls", html! {
-                label { (t("Name of the new bucket")) input name="name" value=(request.form_field("name")) required autocapitalize="none" spellcheck="false" autocomplete="off"; }
+            (form::render_post_form(&page_url, "controls", html! {
+                label { (t("Name of the new bucket")) input name="name" value=(request.form_field_or_empty("name")) required autocapitalize="none" spellcheck="false" autocomplete="off"; }
                 button.main name="do" value="fork" { (t("Fork")) }
             }))
         }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::mode::RestoreMode;
 use super::scope::RestoreScope;
-use crate::form::{self, hidden_input, running_total};
+use crate::form::{self, hidden_input, posted_total_plus};
 use crate::language::{format_number, t, tf};
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
@@ -22,13 +22,13 @@ pub(super) async fn run_restore_step(
     let scope = RestoreScope::from_query(request)?;
     let step = request.call_api(routes::restore(bucket, &scope.restore_request(request, mode, false))).await?;
     let failures = &step.failures;
-    let failed = running_total(request, "failed", failures.len() as u64);
+    let failed = posted_total_plus(request, "failed", failures.len() as u64);
     if let Some(cursor) = &step.cursor {
         let fields = html! { (hidden_input("cursor", cursor)) (hidden_input("failed", &failed.to_string())) };
         return Ok(progress_page(request, step.changes.len() as u64, failures, &fields));
     }
     if failed == 0 {
-        let done = if running_total(request, "count", step.changes.len() as u64) > 0 {
+        let done = if posted_total_plus(request, "count", step.changes.len() as u64) > 0 {
             "rewound"
         } else {
             "nothing-to-restore"
@@ -38,7 +38,7 @@ pub(super) async fn run_restore_step(
         ));
     }
     let undo = html! { @if let Some(undo) = &step.undo { (undo_link(bucket, &scope, undo)) } };
-    Ok(incomplete_page(request, bucket, failed, failures, &undo))
+    Ok(record_and_show_incomplete(request, bucket, failed, failures, &undo))
 }
 
 pub(super) fn undo_link(bucket: &str, scope: &RestoreScope, snapshot: &str) -> Markup {
@@ -51,7 +51,7 @@ pub(crate) async fn undelete_from_history(
     bucket: &str,
     point: &str,
 ) -> Result<FormOutcome, S3Error> {
-    let key = request.key_param()?;
+    let key = request.require_key_param()?;
     let body = HistoryRestoreRequest {
         to: point.to_owned(),
         prefix: key.to_owned(),
@@ -63,7 +63,7 @@ pub(crate) async fn undelete_from_history(
     };
     let step = request.call_api(routes::restore(bucket, &body)).await?;
     if !step.failures.is_empty() {
-        return Ok(incomplete_page(request, bucket, 1, &step.failures, &html! {}));
+        return Ok(record_and_show_incomplete(request, bucket, 1, &step.failures, &html! {}));
     }
     if step.changes.is_empty() {
         request.call_api(routes::previous(bucket).with_query("key", key)).await?.current.ok_or(Code::NoSuchKey)?;
@@ -75,17 +75,17 @@ pub(crate) async fn undelete_from_history(
 /// Returns the error for undeleting a key that has an object.
 pub(crate) fn exists_again_error(key: &str) -> S3Error {
     let message = t("An object with this name exists again. Nothing was changed.");
-    S3Error::with(Code::OperationAborted, message).detail("Key", key)
+    S3Error::with_message(Code::OperationAborted, message).with_detail("Key", key)
 }
 
 pub(super) async fn run_fork_step(request: &ConsoleRequest, bucket: &str) -> Result<FormOutcome, S3Error> {
-    let name = request.form_field("name").trim();
-    let body = NamedPoint { name: name.to_owned(), at: Some(request.query_param("from").to_owned()) };
+    let name = request.form_field_or_empty("name").trim();
+    let body = NamedPoint { name: name.to_owned(), at: Some(request.query_param_or_empty("from").to_owned()) };
     let step = request.call_api(routes::fork(bucket, &body)).await?;
     Ok(match &step.failures[..] {
         [] if step.done => FormOutcome::Redirect(console_url("objects", &[("bucket", name), ("done", "made")])),
         [] => progress_page(request, step.copied, &[], &hidden_input("name", name)),
-        failures => incomplete_page(request, bucket, failures.len() as u64, failures, &html! {}),
+        failures => record_and_show_incomplete(request, bucket, failures.len() as u64, failures, &html! {}),
     })
 }
 
@@ -96,17 +96,19 @@ pub(super) fn progress_page(
     failures: &[KeyFailure],
     fields: &Markup,
 ) -> FormOutcome {
-    let done_count = running_total(request, "count", done_count);
+    let done_count = posted_total_plus(request, "count", done_count);
     let title = t("Working…");
-    let page_url =
-        console_url("history", &["bucket", "from", "prefix", "exact"].map(|name| (name, request.query_param(name))));
+    let page_url = console_url(
+        "history",
+        &["bucket", "from", "prefix", "exact"].map(|name| (name, request.query_param_or_empty(name))),
+    );
     let content = html! {
         section.card.narrow {
             h1 { (title) }
             p role="status" { (tf("Objects processed so far: {count}. Leaving this page stops the operation.", &[("count", &format_number(done_count))])) }
             (render_failures(failures))
-            (form::post_form(&page_url, if failures.is_empty() { "continue" } else { "" }, html! {
-                (fields) (hidden_input("do", request.form_field("do"))) (hidden_input("count", &done_count.to_string()))
+            (form::render_post_form(&page_url, if failures.is_empty() { "continue" } else { "" }, html! {
+                (fields) (hidden_input("do", request.form_field_or_empty("do"))) (hidden_input("count", &done_count.to_string()))
                 button { (t("Continue")) }
             }))
         }
@@ -114,7 +116,7 @@ pub(super) fn progress_page(
     FormOutcome::ShowPage(ConsolePage { title: title.to_owned(), content })
 }
 
-fn incomplete_page(
+fn record_and_show_incomplete(
     request: &ConsoleRequest,
     bucket: &str,
     failed: u64,

@@ -24,10 +24,10 @@ use crate::objects::render_bucket_tabs;
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let bucket = request.bucket_param()?;
-    let point = match request.query_param("time") {
+    let bucket = request.require_bucket_param()?;
+    let point = match request.query_param_or_empty("time") {
         "" if request.query.has("before") => Box::pin(activity::find_point_before_burst(request, bucket)).await?,
-        "" => request.query_param("from").to_owned(),
+        "" => request.query_param_or_empty("from").to_owned(),
         time => datetime_input_to_point(time)?,
     };
     if !point.is_empty() {
@@ -39,15 +39,15 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     } else {
         html! {}
     };
-    let undo = history.snapshots.iter().find(|snapshot| snapshot.name == request.query_param("undo"));
+    let undo = history.snapshots.iter().find(|snapshot| snapshot.name == request.query_param_or_empty("undo"));
     let content = html! {
         @if let Some(undo) = undo { p { (jobs::undo_link(bucket, &RestoreScope::from_query(request)?, &undo.name)) } }
         (render_bucket_tabs(bucket, "", "history"))
         div.head {
             h1 { (t("History")) }
-            details.new open[request.form_field("do") == "snapshot"] {
+            details.new open[request.form_field_or_empty("do") == "snapshot"] {
                 summary.button.main { (t("New snapshot")) }
-                (form::post_form(&history_url(bucket), "card", html! {
+                (form::render_post_form(&history_url(bucket), "card", html! {
                     (retention::name_field(request, t("Snapshot name")))
                     button.main name="do" value="snapshot" { (t("Take snapshot")) }
                 }))
@@ -96,7 +96,7 @@ fn render_snapshot_row(bucket: &str, snapshot: &SnapshotSummary) -> Markup {
                 details.confirm {
                     summary.button.quiet { (t("Delete…")) }
                     p { (t("Past objects that only this snapshot holds are lost.")) " " (t("This cannot be undone.")) }
-                    (form::post_form(&history_url(bucket), "", html! { (hidden_input("name", name)) button.bad name="do" value="delete" { (t("Yes, delete it")) } }))
+                    (form::render_post_form(&history_url(bucket), "", html! { (hidden_input("name", name)) button.bad name="do" value="delete" { (t("Yes, delete it")) } }))
                 }
             }
         }
@@ -109,19 +109,21 @@ fn datetime_input_to_point(time: &str) -> Result<String, S3Error> {
     match compact.len() {
         13 => Ok(format!("{compact}00Z")),
         15 => Ok(format!("{compact}Z")),
-        _ => Err(S3Error::with(Code::InvalidArgument, t("Enter a date and a time."))),
+        _ => Err(S3Error::with_message(Code::InvalidArgument, t("Enter a date and a time."))),
     }
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let bucket = request.bucket_param()?;
-    let name = request.form_field("name").trim();
-    let done = match request.form_field("do") {
+    let bucket = request.require_bucket_param()?;
+    let name = request.form_field_or_empty("name").trim();
+    let done = match request.form_field_or_empty("do") {
         "plan" => return Box::pin(plan::run_dry_run_step(request, bucket, RestoreMode::Everything)).await,
         "plan-missing" => return Box::pin(plan::run_dry_run_step(request, bucket, RestoreMode::MissingOnly)).await,
         "restore" => return Box::pin(jobs::run_restore_step(request, bucket, RestoreMode::Everything)).await,
         "restore-missing" => return Box::pin(jobs::run_restore_step(request, bucket, RestoreMode::MissingOnly)).await,
-        "undelete" => return Box::pin(undelete_from_history(request, bucket, request.form_field("point"))).await,
+        "undelete" => {
+            return Box::pin(undelete_from_history(request, bucket, request.form_field_or_empty("point"))).await;
+        }
         "fork" => return Box::pin(jobs::run_fork_step(request, bucket)).await,
         "snapshot" => request
             .call_api(routes::add_snapshot(bucket, &NamedPoint { name: name.to_owned(), at: None }))
@@ -129,10 +131,15 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
             .map(|_| "saved"),
         "delete" => request.call_api(routes::remove_snapshot(bucket, name)).await.map(|_| "removed"),
         "window" => {
-            return Box::pin(retention::set_window(request, bucket, Some(retention::posted_duration(request)?))).await;
+            return Box::pin(retention::confirm_or_set_window(
+                request,
+                bucket,
+                Some(retention::posted_duration_ms(request)?),
+            ))
+            .await;
         }
-        "default-window" => return Box::pin(retention::set_window(request, bucket, None)).await,
-        "schedule" => return Box::pin(retention::put_schedule(request, bucket, name)).await,
+        "default-window" => return Box::pin(retention::confirm_or_set_window(request, bucket, None)).await,
+        "schedule" => return Box::pin(retention::confirm_or_put_schedule(request, bucket, name)).await,
         "unschedule" => request.call_api(routes::remove_schedule(bucket, name)).await.map(|_| "removed"),
         _ => return Err(Code::InvalidArgument.into()),
     }?;

@@ -65,14 +65,20 @@ pub(super) async fn run_dry_run_step(
     let scope = RestoreScope::from_query(request)?;
     let mut plan = RestorePreview::default();
     if request.form.has("cursor") {
-        plan = serde_json::from_str(request.form_field("plan")).map_err(|_| Code::InvalidArgument)?;
+        plan = serde_json::from_str(request.form_field_or_empty("plan")).map_err(|_| Code::InvalidArgument)?;
     }
     let mut step = request.call_api(routes::restore(bucket, &scope.restore_request(request, mode, true))).await?;
     let cursor = step.cursor.take();
     let checked_count = step.changes.len() + step.failures.len();
     plan.add_step(step);
     let Some(cursor) = cursor else {
-        return Ok(FormOutcome::ShowPage(confirmation_page(bucket, request.query_param("from"), &scope, mode, &plan)));
+        return Ok(FormOutcome::ShowPage(confirmation_page(
+            bucket,
+            request.query_param_or_empty("from"),
+            &scope,
+            mode,
+            &plan,
+        )));
     };
     let plan = serde_json::to_string(&plan).map_err(|_| Code::InternalError)?;
     let fields = html! { p { (t("Counting the changes. Nothing is changed yet.")) } (hidden_input("cursor", &cursor)) (hidden_input("plan", &plan)) };
@@ -126,7 +132,7 @@ fn confirmation_page(
             } @else if plan.failed == 0 {
                 p.notice.caution role="status" { (t("There is nothing to restore.")) }
             }
-            (form::post_form(&url, "row", html! {
+            (form::render_post_form(&url, "row", html! {
                 @if has_changes { (mode.restore_button(if plan.failed > 0 { t("Restore the rest") } else { t("Restore") })) }
                 @if mode == RestoreMode::Everything && plan.restored.objects > 0 { (RestoreMode::MissingOnly.plan_button()) }
                 a.button.quiet href=(url) { (t("Cancel")) }

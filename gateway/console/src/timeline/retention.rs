@@ -29,7 +29,7 @@ pub(super) fn render_window_form(bucket: &str, history: &HistoryOverview) -> Mar
             } @else {
                 p { (t("With a history window, you can return the bucket to any second within it.")) }
             }
-            (form::post_form(&history_url(bucket), "controls", html! {
+            (form::render_post_form(&history_url(bucket), "controls", html! {
                 (duration_fields(t("Window length"), Some(history.window_ms.unwrap_or(history.default_window_ms))))
                 button name="do" value="window" { (t("Save")) }
                 @if history.window_ms.is_some() { button.quiet name="do" value="default-window" formnovalidate { (t("Use the default")) } }
@@ -52,12 +52,12 @@ pub(super) fn render_schedules_form(request: &ConsoleRequest, bucket: &str, hist
                                 strong { (&schedule.name) } " "
                                 (describe_schedule(schedule.every_ms, schedule.keep))
                             }
-                            (form::post_form(&history_url(bucket), "inline", html! { (hidden_input("name", &schedule.name)) button name="do" value="unschedule" { (t("Remove")) } }))
+                            (form::render_post_form(&history_url(bucket), "inline", html! { (hidden_input("name", &schedule.name)) button name="do" value="unschedule" { (t("Remove")) } }))
                         }
                     }
                 }
             }
-            (form::post_form(&history_url(bucket), "controls", html! {
+            (form::render_post_form(&history_url(bucket), "controls", html! {
                 (name_field(request, t("Schedule name")))
                 (duration_fields(t("Interval"), None))
                 label { (t("Snapshots to keep")) input name="keep" type="number" min="1" required; }
@@ -71,13 +71,13 @@ pub(super) fn name_field(request: &ConsoleRequest, label: &str) -> Markup {
     html! {
         label {
             (label)
-            input name="name" value=(request.form_field("name")) required maxlength="63" pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
+            input name="name" value=(request.form_field_or_empty("name")) required maxlength="63" pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
                 title=(t("Lowercase letters, digits and hyphens")) autocapitalize="none" spellcheck="false" autocomplete="off";
         }
     }
 }
 
-/// Renders a number and a unit, which [`posted_duration`] reads. Shows `stored_ms` in the largest unit that divides it.
+/// Renders a number and a unit, which [`posted_duration_ms`] reads. Shows `stored_ms` in the largest unit that divides it.
 fn duration_fields(label: &str, stored_ms: Option<u64>) -> Markup {
     let unit = UNITS_MS.into_iter().find(|unit| stored_ms.unwrap_or(0).is_multiple_of(*unit)).unwrap_or(1_000);
     let names = [t("Days"), t("Hours"), t("Minutes"), t("Seconds")];
@@ -88,20 +88,20 @@ fn duration_fields(label: &str, stored_ms: Option<u64>) -> Markup {
 }
 
 /// Returns the posted duration in milliseconds.
-pub(super) fn posted_duration(request: &ConsoleRequest) -> Result<u64, S3Error> {
+pub(super) fn posted_duration_ms(request: &ConsoleRequest) -> Result<u64, S3Error> {
     posted_number(request, "length")?.checked_mul(posted_number(request, "unit")?).ok_or_else(not_a_number_error)
 }
 
 fn posted_number(request: &ConsoleRequest, field: &str) -> Result<u64, S3Error> {
-    request.form_field(field).trim().parse().map_err(|_| not_a_number_error())
+    request.form_field_or_empty(field).trim().parse().map_err(|_| not_a_number_error())
 }
 
 fn not_a_number_error() -> S3Error {
-    S3Error::with(Code::InvalidArgument, t("Enter a whole number."))
+    S3Error::with_message(Code::InvalidArgument, t("Enter a whole number."))
 }
 
 /// Sets the window to `window_ms`, or to the cluster's default.
-pub(super) async fn set_window(
+pub(super) async fn confirm_or_set_window(
     request: &ConsoleRequest,
     bucket: &str,
     window_ms: Option<u64>,
@@ -122,8 +122,12 @@ pub(super) async fn set_window(
     request.call_api(routes::set_window(bucket, &NewWindow { window_ms })).await.map(|_| redirect_as_saved(bucket))
 }
 
-pub(super) async fn put_schedule(request: &ConsoleRequest, bucket: &str, name: &str) -> Result<FormOutcome, S3Error> {
-    let every_ms = posted_duration(request)?;
+pub(super) async fn confirm_or_put_schedule(
+    request: &ConsoleRequest,
+    bucket: &str,
+    name: &str,
+) -> Result<FormOutcome, S3Error> {
+    let every_ms = posted_duration_ms(request)?;
     let keep: u32 = posted_number(request, "keep")?.try_into().unwrap_or(u32::MAX);
     if !confirm::is_confirmed(request) {
         let history = request.call_api(routes::overview(bucket)).await?;

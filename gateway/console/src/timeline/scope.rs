@@ -2,8 +2,8 @@
 //! never covers `user10/`.
 
 use cairn_gateway_admin_types::history::HistoryRestoreRequest;
-use cairn_gateway_console_calls::listing::{ListingDepth, list_objects};
-use cairn_gateway_protocol::bucket_name::view_name;
+use cairn_gateway_console_calls::listing::{ListingDepth, list_objects_page};
+use cairn_gateway_protocol::bucket_name::history_view_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 
 use super::mode::RestoreMode;
@@ -22,12 +22,12 @@ impl RestoreScope {
     /// # Errors
     /// `InvalidArgument` if the URL has a bare prefix.
     pub fn from_query(request: &ConsoleRequest) -> Result<Self, S3Error> {
-        let path = request.query_param("prefix");
-        let is_exact = !request.query_param("exact").is_empty();
+        let path = request.query_param_or_empty("prefix");
+        let is_exact = !request.query_param_or_empty("exact").is_empty();
         if is_exact || path.is_empty() || path.ends_with('/') {
             return Ok(Self { path: path.to_owned(), is_exact });
         }
-        Err(S3Error::with(Code::InvalidArgument, t("A folder's name must end with a slash.")))
+        Err(S3Error::with_message(Code::InvalidArgument, t("A folder's name must end with a slash.")))
     }
 
     /// Resolves a typed path against the bucket now and at `point`. Returns `None` if it is both an object and a folder.
@@ -35,13 +35,15 @@ impl RestoreScope {
         if let Ok(scope) = Self::from_query(request) {
             return Ok(Some(scope));
         }
-        let [folder, object] = Self::candidates(request.query_param("prefix"));
+        let [folder, object] = Self::candidates_for_path(request.query_param_or_empty("prefix"));
         let mut is_folder = false;
         let mut is_object = false;
-        for bucket in [bucket.to_owned(), view_name(bucket, point)] {
-            is_folder |=
-                !list_objects(request, &bucket, &folder.path, "", 1, ListingDepth::Recursive).await?.objects.is_empty();
-            is_object |= match list_objects(request, &bucket, &object.path, "", 1, ListingDepth::Recursive).await {
+        for bucket in [bucket.to_owned(), history_view_name(bucket, point)] {
+            is_folder |= !list_objects_page(request, &bucket, &folder.path, "", 1, ListingDepth::Recursive)
+                .await?
+                .objects
+                .is_empty();
+            is_object |= match list_objects_page(request, &bucket, &object.path, "", 1, ListingDepth::Recursive).await {
                 // A policy may allow listing only inside the folder.
                 Err(error) if error.code == Code::AccessDenied => false,
                 page => page?.objects.iter().any(|first| first.key == object.path),
@@ -51,7 +53,7 @@ impl RestoreScope {
     }
 
     /// Returns the folder and the object that a path without a trailing slash can name.
-    pub fn candidates(path: &str) -> [Self; 2] {
+    pub fn candidates_for_path(path: &str) -> [Self; 2] {
         [Self { path: format!("{path}/"), is_exact: false }, Self { path: path.to_owned(), is_exact: true }]
     }
 
@@ -76,7 +78,7 @@ impl RestoreScope {
 
     /// Builds the request for the next step of the posted restore.
     pub fn restore_request(&self, request: &ConsoleRequest, mode: RestoreMode, dry_run: bool) -> HistoryRestoreRequest {
-        let to = request.query_param("from").to_owned();
+        let to = request.query_param_or_empty("from").to_owned();
         let cursor = request.form.get("cursor").map(str::to_owned);
         HistoryRestoreRequest {
             to,

@@ -29,7 +29,7 @@ impl FileSink {
     pub(super) fn open(path: &Path, max_len: u64) -> io::Result<Self> {
         let file = Self { path: path.to_owned(), max_len };
         // Terminate a partial line left by a killed process, which would corrupt the next line.
-        file.append(if file.has_partial_last_line()? { b"\n" } else { b"" })?;
+        file.append_with_rotation(if file.has_partial_last_line()? { b"\n" } else { b"" })?;
         Ok(file)
     }
 
@@ -46,7 +46,7 @@ impl FileSink {
     }
 
     /// Appends all of `bytes` or, as far as possible, none. Reopens the file each time, as it may have been rotated.
-    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+    fn append_with_rotation(&self, bytes: &[u8]) -> io::Result<()> {
         let open = || OpenOptions::new().create(true).append(true).mode(durable::PRIVATE_MODE).open(&self.path);
         let mut file = open()?;
         let mut metadata = file.metadata()?;
@@ -102,7 +102,7 @@ impl AuditSink for FileSink {
     async fn send(&mut self, lines: &mut VecDeque<Bytes>) -> io::Result<()> {
         let file = self.clone();
         let bytes = lines.iter().flatten().copied().collect::<Vec<u8>>();
-        runtime::spawn_blocking(move || file.append(&bytes)).await.map_err(io::Error::other)??;
+        runtime::spawn_blocking(move || file.append_with_rotation(&bytes)).await.map_err(io::Error::other)??;
         lines.clear();
         Ok(())
     }
@@ -123,7 +123,7 @@ mod tests {
         let mode = fs::metadata(&file.path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         for number in 0..30 {
-            file.append(format!("{number:03}\n").as_bytes()).unwrap();
+            file.append_with_rotation(format!("{number:03}\n").as_bytes()).unwrap();
         }
         let contents = file.read_all_files();
         assert_eq!((contents.len(), contents[0].as_str(), contents[10].as_str()), (11, "028\n029\n", "008\n009\n"));
@@ -133,9 +133,9 @@ mod tests {
     fn an_externally_rotated_file_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let file = FileSink::open(&dir.path().join("audit.log"), 100).unwrap();
-        file.append(b"1\n").unwrap();
+        file.append_with_rotation(b"1\n").unwrap();
         durable::rename(&file.path, &dir.path().join("audit.log-2026")).unwrap();
-        file.append(b"2\n").unwrap();
+        file.append_with_rotation(b"2\n").unwrap();
         assert_eq!(fs::read_to_string(&file.path).unwrap(), "2\n");
     }
 
@@ -145,7 +145,7 @@ mod tests {
         let path = dir.path().join("audit.log");
         for (before, after) in [("1\n2", "1\n2\n3\n"), ("1\n", "1\n3\n"), ("", "3\n")] {
             fs::write(&path, before).unwrap();
-            FileSink::open(&path, 100).unwrap().append(b"3\n").unwrap();
+            FileSink::open(&path, 100).unwrap().append_with_rotation(b"3\n").unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), after);
         }
     }
@@ -155,7 +155,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = FileSink::open(&dir.path().join("audit.log"), 4).unwrap();
         for line in ["1234567\n", "1\n", "2\n"] {
-            file.append(line.as_bytes()).unwrap();
+            file.append_with_rotation(line.as_bytes()).unwrap();
         }
         assert_eq!(file.read_all_files(), ["1\n2\n", "1234567\n"]);
     }

@@ -98,13 +98,13 @@ impl AuditLog {
             if let Some(paths) = file.file_paths() {
                 state.search_source = AuditSearchSource::Files(paths);
             }
-            state.add_sink("file", file);
+            state.start_sink("file", file);
         }
         if let Some(url) = &destinations.webhook {
-            state.add_sink("webhook", webhook::WebhookSink::new(url)?);
+            state.start_sink("webhook", webhook::WebhookSink::new(url)?);
         }
         if let Some(address) = &destinations.syslog {
-            state.add_sink("syslog", syslog::SyslogSink::new(address, &state.host_name)?);
+            state.start_sink("syslog", syslog::SyslogSink::new(address, &state.host_name)?);
         }
         Ok(Self((!state.queues.is_empty()).then(|| Arc::new(state))))
     }
@@ -180,7 +180,7 @@ impl AuditLog {
 }
 
 impl AuditLogState {
-    fn add_sink(&mut self, name: &'static str, sink: impl AuditSink) {
+    fn start_sink(&mut self, name: &'static str, sink: impl AuditSink) {
         let queue = Arc::new(SinkQueue::new(name));
         self.queues.push(queue.clone());
         let delivery = Arc::new(tokio::sync::Mutex::new(SinkDelivery { queue, sink, lines: VecDeque::new() }));
@@ -190,7 +190,7 @@ impl AuditLogState {
     fn push_line(&self, line: Bytes) {
         self.search_source.remember_line(&line);
         for queue in &self.queues {
-            queue.push(line.clone());
+            queue.push_dropping_oldest(line.clone());
         }
     }
 }

@@ -39,7 +39,7 @@ impl SinkQueue {
         Self { sink_name, backlog: Mutex::default(), changed: Notify::new() }
     }
 
-    pub(super) fn push(&self, line: Bytes) {
+    pub(super) fn push_dropping_oldest(&self, line: Bytes) {
         let mut backlog = self.backlog.lock();
         backlog.len += line.len();
         backlog.lines.push_back(line);
@@ -111,7 +111,7 @@ mod tests {
     async fn past_the_bound_the_oldest_lines_are_dropped() {
         let queue = SinkQueue::new("test");
         for number in 0..20_u8 {
-            queue.push(Bytes::from(vec![number; 1 << 20]));
+            queue.push_dropping_oldest(Bytes::from(vec![number; 1 << 20]));
         }
         assert!(queue.wait_for_batch(1, Duration::ZERO).await);
         let numbers: Vec<u8> = queue.take_batch(MAX_QUEUED_BYTES).iter().map(|line| line[0]).collect();
@@ -124,7 +124,7 @@ mod tests {
     async fn lines_are_batched_in_order_and_an_oversized_line_goes_alone() {
         let queue = SinkQueue::new("test");
         for len in [10, 3, 3, 3] {
-            queue.push(Bytes::from(vec![0; len]));
+            queue.push_dropping_oldest(Bytes::from(vec![0; len]));
         }
         let batch_sizes = [(); 4].map(|()| queue.take_batch(6).len());
         assert_eq!((batch_sizes, queue.backlog.lock().len), ([1, 2, 1, 0], 0));

@@ -130,7 +130,7 @@ mod tests {
         format!("{{\"number\":{number},\"key\":\"{}\"}}\n", "k".repeat(100_000))
     }
 
-    fn line_numbers(source: &AuditSearchSource, limit: usize) -> Vec<u64> {
+    fn search_all_line_numbers(source: &AuditSearchSource, limit: usize) -> Vec<u64> {
         let search = |before| source.search(before, limit, |_| true).unwrap();
         let pages = std::iter::successors(Some(search(None)), |page| page.next.map(|next| search(Some(next))));
         pages.flat_map(|page| page.lines).map(|line| line["number"].as_u64().unwrap()).collect()
@@ -144,7 +144,7 @@ mod tests {
         std::fs::write(&paths[1], (0..3).map(line).collect::<String>()).unwrap();
         for limit in [100, 1_000] {
             assert_eq!(
-                line_numbers(&AuditSearchSource::Files(paths.to_vec()), limit),
+                search_all_line_numbers(&AuditSearchSource::Files(paths.to_vec()), limit),
                 (0..180).rev().collect::<Vec<_>>()
             );
         }
@@ -154,6 +154,6 @@ mod tests {
     fn memory_keeps_the_last_lines_only() {
         let source = AuditSearchSource::Memory(Mutex::default());
         (0..100).for_each(|number| source.remember_line(line(number).as_bytes()));
-        assert_eq!(line_numbers(&source, 30), (59..100).rev().collect::<Vec<_>>());
+        assert_eq!(search_all_line_numbers(&source, 30), (59..100).rev().collect::<Vec<_>>());
     }
 }

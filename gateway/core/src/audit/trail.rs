@@ -254,7 +254,7 @@ impl AuditTrail {
     }
 
     /// Records the owner of credentials that no longer work, and the cause. The signature has not been verified.
-    pub fn record_rejection(&self, caller: RejectedCaller, cause: String) {
+    pub fn record_rejected_credentials(&self, caller: RejectedCaller, cause: String) {
         if let Some(notes) = &self.access_log_notes {
             notes.lock().rejected_arn = Some(caller.arn.clone());
         }
@@ -264,7 +264,7 @@ impl AuditTrail {
         });
     }
 
-    /// Returns the cause that [`Self::record_rejection`] recorded.
+    /// Returns the cause that [`Self::record_rejected_credentials`] recorded.
     pub fn rejection_cause(&self) -> Option<String> {
         let entry = &self.state.as_ref()?.lock().entry;
         entry.is_rejected.then(|| entry.because.clone())

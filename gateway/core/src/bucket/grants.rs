@@ -142,7 +142,7 @@ impl ObjectGrants {
 
     /// Replaces a user's grant on an object key or prefix, or removes it if `grant` is `None`. Returns whether the user
     /// already had a grant on it.
-    pub fn set(&mut self, user: UserId, scope: GrantScope<'_>, grant: Option<ObjectGrant>) -> bool {
+    pub fn set_or_remove(&mut self, user: UserId, scope: GrantScope<'_>, grant: Option<ObjectGrant>) -> bool {
         let user_grants = self.0.entry(user).or_default();
         let (grants, name) = match scope {
             GrantScope::Key(key) => (&mut user_grants.keys, key),
@@ -170,7 +170,7 @@ impl ObjectGrants {
     }
 
     /// Lists unexpired grants by user, optionally only those of `user` and only those that overlap `scope`.
-    pub fn list(
+    pub fn list_unexpired(
         &self,
         now_ms: UnixMillis,
         user: Option<UserId>,
@@ -209,7 +209,7 @@ impl ObjectGrants {
     }
 
     /// Whether a grant allows the user `action` on at least one object key.
-    pub fn could_allow(&self, user: UserId, action: &str, now_ms: UnixMillis) -> bool {
+    pub fn allows_on_any_key(&self, user: UserId, action: &str, now_ms: UnixMillis) -> bool {
         let user_grants = self.0.get(&user);
         let mut grants = user_grants
             .into_iter()

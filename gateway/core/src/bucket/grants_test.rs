@@ -38,7 +38,7 @@ proptest! {
                 Some(grant) => model.insert((user, name.clone()), grant),
                 None => model.remove(&(user, name.clone())),
             };
-            prop_assert_eq!(grants.set(user, GrantScope::parse(&name), grant), existed.is_some());
+            prop_assert_eq!(grants.set_or_remove(user, GrantScope::parse(&name), grant), existed.is_some());
             prop_assert_eq!(grants.count(), model.len());
         }
         let is_unexpired = |grant: &ObjectGrant| grant.until_ms.is_none_or(|until_ms| now < until_ms);
@@ -67,9 +67,9 @@ proptest! {
                     let any = |((own, _), grant): (&(UserId, String), &ObjectGrant)| {
                         *own == user && is_unexpired(grant) && rights.contains(&grant.right)
                     };
-                    prop_assert_eq!(grants.could_allow(user, action, now), model.iter().any(any));
+                    prop_assert_eq!(grants.allows_on_any_key(user, action, now), model.iter().any(any));
                 }
-                let listed = grants.list(now, Some(user), Some(GrantScope::Key(key)));
+                let listed = grants.list_unexpired(now, Some(user), Some(GrantScope::Key(key)));
                 let expected = model.iter().filter(|((own, name), grant)| *own == user && covers(name, key) && is_unexpired(grant));
                 prop_assert_eq!(listed.len(), expected.count());
             }
@@ -80,8 +80,8 @@ proptest! {
 #[test]
 fn a_read_grant_does_not_allow_writes() {
     let mut grants = ObjectGrants::default();
-    grants.set(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
-    grants.set(BEN, GrantScope::parse("k"), grant(ObjectGrantRight::Write, None));
+    grants.set_or_remove(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
+    grants.set_or_remove(BEN, GrantScope::parse("k"), grant(ObjectGrantRight::Write, None));
     for action in READ_ACTIONS {
         assert!(
             grants.find_allowing(ANNA, action, "k", 0).is_some() && grants.find_allowing(BEN, action, "k", 0).is_some(),
@@ -95,7 +95,10 @@ fn a_read_grant_does_not_allow_writes() {
         );
     }
     for action in ["s3:PutObjectAcl", "s3:DeleteObjectVersion", "s3:ListBucket", "s3:PutBucketPolicy"] {
-        assert!(grants.find_allowing(BEN, action, "k", 0).is_none() && !grants.could_allow(BEN, action, 0), "{action}");
+        assert!(
+            grants.find_allowing(BEN, action, "k", 0).is_none() && !grants.allows_on_any_key(BEN, action, 0),
+            "{action}"
+        );
     }
 }
 
@@ -103,10 +106,10 @@ fn a_read_grant_does_not_allow_writes() {
 fn listing_by_target_returns_the_overlapping_grants() {
     let mut grants = ObjectGrants::default();
     for name in ["a", "a/b", "a/*", "*", "b*"] {
-        grants.set(ANNA, GrantScope::parse(name), grant(ObjectGrantRight::Read, None));
+        grants.set_or_remove(ANNA, GrantScope::parse(name), grant(ObjectGrantRight::Read, None));
     }
     let listed = |name| {
-        let names = grants.list(0, None, Some(GrantScope::parse(name)));
+        let names = grants.list_unexpired(0, None, Some(GrantScope::parse(name)));
         names.iter().map(|(_, of, _)| of.to_string()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(listed("a/b"), "a/b * a/*");
@@ -119,8 +122,8 @@ fn listing_by_target_returns_the_overlapping_grants() {
 #[test]
 fn the_stored_format_is_frozen() {
     let mut grants = ObjectGrants::default();
-    grants.set(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
-    grants.set(ANNA, GrantScope::parse("s*"), grant(ObjectGrantRight::Write, Some(300)));
+    grants.set_or_remove(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
+    grants.set_or_remove(ANNA, GrantScope::parse("s*"), grant(ObjectGrantRight::Write, Some(300)));
     let bytes = grants.encode().unwrap();
     let expected = [&[1, 1][..], &[1; 16], &[1, 1, b'k', 0, 0], &[1, 1, b's', 1, 1, 0xac, 2]].concat();
     assert_eq!(bytes, expected);
@@ -141,8 +144,8 @@ fn the_longest_allowing_prefix_is_found_among_many_grants() {
     // Every prefix of a long key, and as many near misses.
     for len in 0..1_000 {
         let prefix = "a".repeat(len);
-        grants.set(ANNA, GrantScope::Start(&prefix), grant(ObjectGrantRight::Read, None));
-        grants.set(ANNA, GrantScope::Start(&format!("{prefix}!")), grant(ObjectGrantRight::Read, None));
+        grants.set_or_remove(ANNA, GrantScope::Start(&prefix), grant(ObjectGrantRight::Read, None));
+        grants.set_or_remove(ANNA, GrantScope::Start(&format!("{prefix}!")), grant(ObjectGrantRight::Read, None));
     }
     let key = "a".repeat(1_024);
     assert!(grants.find_allowing(ANNA, "s3:PutObject", &key, 0).is_none());

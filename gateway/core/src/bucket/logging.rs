@@ -62,7 +62,7 @@ impl LoggingConfiguration {
     /// `MalformedXML`, or `InvalidArgument` for an invalid grantee.
     pub fn parse(document: &[u8]) -> Result<Option<Self>, S3Error> {
         XmlReader::for_setting(document, "BucketLoggingStatus")?.parse_with(|reader| {
-            let Some(name) = reader.next_child()? else {
+            let Some(name) = reader.enter_next_child()? else {
                 reader.expect_end()?;
                 return Ok(None);
             };
@@ -73,16 +73,18 @@ impl LoggingConfiguration {
             let mut prefix = None;
             let mut format = None;
             let mut grants = None;
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
-                    "TargetBucket" => set_once(&mut bucket, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
-                    "TargetPrefix" => set_once(&mut prefix, reader.read_text()?)?,
+                    "TargetBucket" => {
+                        set_once(&mut bucket, trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned())?
+                    }
+                    "TargetPrefix" => set_once(&mut prefix, reader.read_text_and_leave()?)?,
                     "TargetObjectKeyFormat" => set_once(&mut format, LogKeyFormat::read_xml(reader)?)?,
                     "TargetGrants" => set_once(&mut grants, read_grants(reader)?)?,
                     _ => return Err(malformed_xml()),
                 }
             }
-            if reader.next_child()?.is_some() {
+            if reader.enter_next_child()?.is_some() {
                 return Err(malformed_xml());
             }
             reader.expect_end()?;
@@ -104,7 +106,7 @@ impl LoggingConfiguration {
     pub fn to_xml(logging: Option<&Self>) -> XmlDocument {
         let mut document = XmlDocument::new("BucketLoggingStatus");
         if let Some(Self { bucket, prefix, format, grants }) = logging {
-            document.open("LoggingEnabled").text("TargetBucket", bucket).text("TargetPrefix", prefix);
+            document.open("LoggingEnabled").text_element("TargetBucket", bucket).text_element("TargetPrefix", prefix);
             if let Some(grants) = grants {
                 write_grants(document.open("TargetGrants"), grants, |_| String::new());
                 document.close();
@@ -118,7 +120,7 @@ impl LoggingConfiguration {
             match date_source {
                 None => document.open("SimplePrefix").close(),
                 Some(date_source) => {
-                    document.open("PartitionedPrefix").text("PartitionDateSource", date_source).close()
+                    document.open("PartitionedPrefix").text_element("PartitionDateSource", date_source).close()
                 }
             };
             document.close().close();
@@ -159,21 +161,21 @@ impl LoggingConfiguration {
 impl LogKeyFormat {
     /// Parses a `TargetObjectKeyFormat` element, consuming its end tag.
     fn read_xml(reader: &mut XmlReader<'_>) -> Result<Self, S3Error> {
-        let format = match reader.next_child()?.as_deref() {
+        let format = match reader.enter_next_child()?.as_deref() {
             Some("SimplePrefix") => Self::Simple,
             Some("PartitionedPrefix") => Self::ByEventTime,
             _ => return Err(malformed_xml()),
         };
         let mut partitioning = None;
-        while let Some(name) = reader.next_child()? {
-            match (name.as_str(), trim_xml_whitespace(&reader.read_text()?), format) {
+        while let Some(name) = reader.enter_next_child()? {
+            match (name.as_str(), trim_xml_whitespace(&reader.read_text_and_leave()?), format) {
                 (_, _, Self::Simple) => return Err(malformed_xml()),
                 ("PartitionDateSource", "EventTime", _) => set_once(&mut partitioning, Self::ByEventTime)?,
                 ("PartitionDateSource", "DeliveryTime", _) => set_once(&mut partitioning, Self::ByDeliveryTime)?,
                 _ => return Err(malformed_xml()),
             }
         }
-        if reader.next_child()?.is_some() { Err(malformed_xml()) } else { Ok(partitioning.unwrap_or(format)) }
+        if reader.enter_next_child()?.is_some() { Err(malformed_xml()) } else { Ok(partitioning.unwrap_or(format)) }
     }
 }
 

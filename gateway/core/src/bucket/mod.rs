@@ -99,7 +99,7 @@ impl Bucket {
     pub fn check_object_lock_enabled(&self) -> Result<(), S3Error> {
         match self.lock {
             Some(_) => Ok(()),
-            None => Err(S3Error::with(Code::InvalidRequest, "Bucket is missing Object Lock Configuration")),
+            None => Err(S3Error::with_message(Code::InvalidRequest, "Bucket is missing Object Lock Configuration")),
         }
     }
 
@@ -130,7 +130,7 @@ impl Bucket {
         let is_public = policy.as_ref().is_some_and(is_policy_public);
         let owner = entry.owner.to_string();
         let ownership = ObjectOwnership::decode(setting_value(BucketSetting::OwnershipControls));
-        let acl = Acl::decode(setting_value(BucketSetting::Acl), entry.owner);
+        let acl = Acl::decode_or_owner_only(setting_value(BucketSetting::Acl), entry.owner);
         let versioning = setting_value(BucketSetting::Versioning)
             .and_then(|value| Versioning::from_setting(value))
             .unwrap_or_default();
@@ -190,8 +190,8 @@ impl Bucket {
     ///
     /// # Errors
     /// `AccessControlListNotSupported` if ACLs are disabled, or `AccessDenied` for a public ACL if those are blocked.
-    pub fn check_acl(&self, requested_acl: &RequestedAcl) -> Result<(), S3Error> {
-        if !self.ownership.has_acls() {
+    pub fn check_acl_may_be_set(&self, requested_acl: &RequestedAcl) -> Result<(), S3Error> {
+        if !self.ownership.enables_acls() {
             return if requested_acl.is_owner_only() {
                 Ok(())
             } else {
@@ -214,8 +214,8 @@ impl Bucket {
     /// # Errors
     /// `AccessDenied` for a public ACL if those are blocked.
     pub fn check_stored_acl(&self, acl: &Acl) -> Result<(), S3Error> {
-        match self.ownership.has_acls() {
-            true => self.check_acl(&RequestedAcl::Grants(acl.clone())),
+        match self.ownership.enables_acls() {
+            true => self.check_acl_may_be_set(&RequestedAcl::Grants(acl.clone())),
             false => Ok(()),
         }
     }
@@ -231,10 +231,10 @@ impl Bucket {
             ObjectOwnership::BucketOwnerPreferred | ObjectOwnership::ObjectWriter | ObjectOwnership::Unset => writer,
         };
         let acl = match requested_acl {
-            _ if self.check_acl(requested_acl).is_err() => None,
+            _ if self.check_acl_may_be_set(requested_acl).is_err() => None,
             RequestedAcl::Nothing => None,
-            RequestedAcl::Canned(canned) => canned.to_acl(owner, bucket_owner).encode(owner),
-            RequestedAcl::Grants(acl) => acl.encode(owner),
+            RequestedAcl::Canned(canned) => canned.to_acl(owner, bucket_owner).encode_unless_default(owner),
+            RequestedAcl::Grants(acl) => acl.encode_unless_default(owner),
         };
         (owner, acl)
     }

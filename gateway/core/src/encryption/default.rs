@@ -43,23 +43,23 @@ impl BucketEncryption {
     /// `MalformedXML`, `InvalidArgument` for a key id without SSE-KMS, `NotImplemented` for dual-layer encryption.
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         XmlReader::for_setting(document, "ServerSideEncryptionConfiguration")?.parse_with(|reader| {
-            if reader.next_child()?.as_deref() != Some("Rule") {
+            if reader.enter_next_child()?.as_deref() != Some("Rule") {
                 return Err(malformed_xml());
             }
             let mut by_default = None;
             let mut bucket_key = None;
             let mut blocked = None;
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
                     "ApplyServerSideEncryptionByDefault" => {
                         set_once(&mut by_default, read_default_encryption(reader)?)?
                     }
-                    "BucketKeyEnabled" => set_once(&mut bucket_key, parse_boolean(&reader.read_text()?)?)?,
+                    "BucketKeyEnabled" => set_once(&mut bucket_key, parse_boolean(&reader.read_text_and_leave()?)?)?,
                     "BlockedEncryptionTypes" => set_once(&mut blocked, read_blocks_sse_c(reader)?)?,
                     _ => return Err(malformed_xml()),
                 }
             }
-            if reader.next_child()?.is_some() {
+            if reader.enter_next_child()?.is_some() {
                 return Err(malformed_xml());
             }
             reader.expect_end()?;
@@ -68,7 +68,7 @@ impl BucketEncryption {
                     ("AES256", None) => DefaultEncryptionKind::S3,
                     ("AES256", Some(_)) => {
                         let message = "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms";
-                        return Err(S3Error::with(Code::InvalidArgument, message));
+                        return Err(S3Error::with_message(Code::InvalidArgument, message));
                     }
                     ("aws:kms", key) => {
                         let key = key.map(validate_kms_key_id).transpose()?;
@@ -91,17 +91,20 @@ impl BucketEncryption {
         document.open("Rule").open("ApplyServerSideEncryptionByDefault");
         let bucket_key = match &self.kind {
             DefaultEncryptionKind::S3 => {
-                document.text("SSEAlgorithm", "AES256").close();
+                document.text_element("SSEAlgorithm", "AES256").close();
                 false
             }
             DefaultEncryptionKind::Kms { key, bucket_key } => {
-                document.text("SSEAlgorithm", "aws:kms").text_opt("KMSMasterKeyID", key.as_deref()).close();
+                document
+                    .text_element("SSEAlgorithm", "aws:kms")
+                    .optional_element("KMSMasterKeyID", key.as_deref())
+                    .close();
                 *bucket_key
             }
         };
-        document.display("BucketKeyEnabled", bucket_key);
+        document.display_element("BucketKeyEnabled", bucket_key);
         if self.blocks_customers {
-            document.open("BlockedEncryptionTypes").text("EncryptionType", "SSE-C").close();
+            document.open("BlockedEncryptionTypes").text_element("EncryptionType", "SSE-C").close();
         }
         document.close();
         document
@@ -112,10 +115,10 @@ impl BucketEncryption {
 fn read_default_encryption(reader: &mut XmlReader<'_>) -> Result<(String, Option<String>), S3Error> {
     let mut algorithm = None;
     let mut key = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "SSEAlgorithm" => set_once(&mut algorithm, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
-            "KMSMasterKeyID" => set_once(&mut key, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
+            "SSEAlgorithm" => set_once(&mut algorithm, trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned())?,
+            "KMSMasterKeyID" => set_once(&mut key, trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned())?,
             _ => return Err(malformed_xml()),
         }
     }
@@ -125,8 +128,8 @@ fn read_default_encryption(reader: &mut XmlReader<'_>) -> Result<(String, Option
 /// Reads `BlockedEncryptionTypes` and returns whether SSE-C is blocked.
 fn read_blocks_sse_c(reader: &mut XmlReader<'_>) -> Result<bool, S3Error> {
     let mut blocks = false;
-    while let Some(name) = reader.next_child()? {
-        match (name.as_str(), trim_xml_whitespace(&reader.read_text()?)) {
+    while let Some(name) = reader.enter_next_child()? {
+        match (name.as_str(), trim_xml_whitespace(&reader.read_text_and_leave()?)) {
             ("EncryptionType", "SSE-C") => blocks = true,
             ("EncryptionType", "NONE") => {}
             _ => return Err(malformed_xml()),

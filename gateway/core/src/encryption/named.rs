@@ -79,7 +79,7 @@ impl KmsKeys {
 }
 
 pub fn kms_key_not_found(id: &str) -> S3Error {
-    S3Error::from(Code::KMSNotFoundException).detail("KeyId", id)
+    S3Error::from(Code::KMSNotFoundException).with_detail("KeyId", id)
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl RequestedEncryption {
                     .get(BUCKET_KEY_HEADER)
                     .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true")),
             }),
-            (Some(b"aws:kms:dsse"), _) => Err(S3Error::from(Code::NotImplemented).detail("Header", SSE_HEADER)),
+            (Some(b"aws:kms:dsse"), _) => Err(S3Error::from(Code::NotImplemented).with_detail("Header", SSE_HEADER)),
             (_, Some(name)) => Err(invalid_header_error(
                 name,
                 "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : \
@@ -131,10 +131,12 @@ impl CustomerKey {
         let key = key.ok_or_else(|| missing_error(key_name, "an appropriate secret key"))?;
         let md5 = md5.ok_or_else(|| missing_error(md5_name, "the client calculated MD5 of the secret key"))?;
         if algorithm != b"AES256" {
-            return Err(S3Error::from(Code::InvalidEncryptionAlgorithmError).detail("ArgumentName", algorithm_name));
+            return Err(
+                S3Error::from(Code::InvalidEncryptionAlgorithmError).with_detail("ArgumentName", algorithm_name)
+            );
         }
         if !is_confidential() {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::InvalidRequest,
                 format!("{MESSAGE_PREFIX} be made over a secure connection."),
             ));
@@ -164,7 +166,7 @@ pub fn echo_customer_headers(request_headers: &HeaderMap, headers: &mut HeaderMa
 /// Returns the error for an encryption header on an operation that does not accept it.
 pub fn unsupported_header_error(name: &str) -> S3Error {
     let message = format!("{name} header is not supported for this operation.");
-    S3Error::with(Code::InvalidArgument, message).detail("ArgumentName", name)
+    S3Error::with_message(Code::InvalidArgument, message).with_detail("ArgumentName", name)
 }
 
 /// Returns a non-empty header's value. Invalid text becomes an empty string, which is later rejected as a KMS key id or
@@ -201,7 +203,7 @@ fn validate_kms_context(context: String) -> Result<String, S3Error> {
 }
 
 fn invalid_header_error(name: &'static str, message: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, message).detail("ArgumentName", name)
+    S3Error::with_message(Code::InvalidArgument, message).with_detail("ArgumentName", name)
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl KeyService {
     /// `ServiceUnavailable`.
     pub async fn generate_key(&self, key_id: &str, bucket: Option<BucketId>) -> Result<SealingKey, S3Error> {
         let cache_key = bucket.map(|bucket| format!("{bucket} {}", kms_key_name(key_id)));
-        if let Some(cached) = cache_key.as_ref().and_then(|cache_key| self.generated_keys.get(cache_key)) {
+        if let Some(cached) = cache_key.as_ref().and_then(|cache_key| self.generated_keys.get_unexpired(cache_key)) {
             return Ok(cached);
         }
         let sealer = self.request_key(key_id, None).await?;
@@ -138,7 +138,7 @@ impl KeyService {
     /// Unwraps a key returned by [`Self::generate_key`]. Fails with the same errors.
     pub async fn unwrap_key(&self, key_id: &str, wrapped: &str, is_bucket_key: bool) -> Result<Keyring, S3Error> {
         let cache_key = format!("{} {wrapped}", kms_key_name(key_id));
-        if let Some(cached) = self.unwrapped_keys.get(&cache_key) {
+        if let Some(cached) = self.unwrapped_keys.get_unexpired(&cache_key) {
             return Ok(cached);
         }
         let keyring = self.request_key(key_id, Some(wrapped)).await?.keyring;
@@ -163,7 +163,7 @@ impl KeyService {
             let _permit = self.permits.acquire().await;
             let mut headers = HeaderMap::new();
             if let KeyServiceApi::Vault(tokens) = &self.api {
-                headers.insert("x-vault-token", tokens.header_value().await?);
+                headers.insert("x-vault-token", tokens.get_or_fetch_header().await?);
             }
             self.server
                 .post_to_path(&format!("{action}/{name}"), headers, body.to_string().into())
@@ -203,7 +203,7 @@ fn to_client_error(status: StatusCode, message: &str, key_id: &str) -> Option<S3
     let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
     let error = match status {
         StatusCode::FORBIDDEN => {
-            return Some(S3Error::with(Code::AccessDenied, "The key service denied access to the key."));
+            return Some(S3Error::with_message(Code::AccessDenied, "The key service denied access to the key."));
         }
         StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND if mentions(&["key not found", "key does not exist"]) => {
             return Some(kms_key_not_found(key_id));
@@ -217,7 +217,7 @@ fn to_client_error(status: StatusCode, message: &str, key_id: &str) -> Option<S3
         StatusCode::BAD_REQUEST => Code::KMSInvalidStateException.into(),
         _ => return None,
     };
-    Some(error.detail("KeyId", key_id))
+    Some(error.with_detail("KeyId", key_id))
 }
 
 /// Returns whether a key name is a single safe path segment. The name comes from the S3 client and is appended to a URL
@@ -230,7 +230,7 @@ fn is_safe_path_segment(name: &str) -> bool {
 
 pub(super) fn key_service_unavailable(error: impl std::fmt::Display) -> S3Error {
     tracing::error!(%error, "failed to get a key from the key service");
-    S3Error::with(Code::ServiceUnavailable, "The key service is not available.")
+    S3Error::with_message(Code::ServiceUnavailable, "The key service is not available.")
 }
 
 #[cfg(test)]

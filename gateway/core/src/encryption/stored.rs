@@ -112,7 +112,7 @@ impl StoredEncryption {
     /// Decrypts the object's data key with the keyring that encrypted it.
     pub fn unseal_data_key(&self, keyring: &Keyring) -> Result<DataKey, S3Error> {
         let secret = keyring.unseal(&self.by.associated_data(), &self.data_key).map_err(|error| match self.by {
-            SealingKeyKind::Customer => S3Error::with(
+            SealingKeyKind::Customer => S3Error::with_message(
                 Code::InvalidRequest,
                 "The provided encryption parameters did not match the ones used originally.",
             ),

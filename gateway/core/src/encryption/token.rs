@@ -29,9 +29,9 @@ impl VaultTokenCache {
         Self { fetch, cached: ExpiringCache::new(1), fetch_lock: Arc::default() }
     }
 
-    pub(super) async fn header_value(&self) -> Result<HeaderValue, S3Error> {
+    pub(super) async fn get_or_fetch_header(&self) -> Result<HeaderValue, S3Error> {
         let guard = self.fetch_lock.clone().lock_owned().await;
-        if let Some(cached) = self.cached.get("") {
+        if let Some(cached) = self.cached.get_unexpired("") {
             return Ok(cached);
         }
         let fetch = self.fetch.clone();

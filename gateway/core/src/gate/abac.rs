@@ -40,7 +40,9 @@ pub(super) fn is_abac_key(key: &str) -> bool {
 pub fn check_distinct_tag_keys<'a>(mut keys: impl Iterator<Item = &'a str>, code: Code) -> Result<(), S3Error> {
     let mut seen = HashSet::new();
     match keys.find(|key| !seen.insert(key.to_ascii_lowercase())) {
-        Some(key) => Err(S3Error::with(code, format!("The tag key {key} differs from another tag key only in case."))),
+        Some(key) => {
+            Err(S3Error::with_message(code, format!("The tag key {key} differs from another tag key only in case.")))
+        }
         None => Ok(()),
     }
 }

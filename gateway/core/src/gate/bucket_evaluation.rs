@@ -236,7 +236,7 @@ impl<'a> BucketEvaluation<'a> {
     }
 
     fn is_allowed_by_acl(&self) -> bool {
-        if !self.bucket.ownership.has_acls() {
+        if !self.bucket.ownership.enables_acls() {
             return false;
         }
         // An ACL never allows adding to another user's upload.
@@ -270,7 +270,7 @@ impl<'a> BucketEvaluation<'a> {
     fn find_grant(&self) -> Option<DecisionReason<'_>> {
         let grants = self.applicable_grants()?;
         if self.is_batch_delete() {
-            return grants.could_allow(self.caller.id, self.action, now_ms()).then_some(DecisionReason::SomeKeys);
+            return grants.allows_on_any_key(self.caller.id, self.action, now_ms()).then_some(DecisionReason::SomeKeys);
         }
         if self.key.is_empty() {
             return None;
@@ -287,7 +287,7 @@ impl<'a> BucketEvaluation<'a> {
 }
 
 pub(super) fn is_governed_by_object_acl(bucket: &Bucket, action: &str) -> bool {
-    bucket.ownership.has_acls() && AclPermission::for_object_action(action).is_some()
+    bucket.ownership.enables_acls() && AclPermission::for_object_action(action).is_some()
 }
 
 /// Whether an applicable policy tests the tags of existing objects, and the action has those condition keys.

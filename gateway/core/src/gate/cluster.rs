@@ -2,7 +2,7 @@
 
 use std::io;
 
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::{Client, undelete};
 use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::record::DirectoryEntry;
@@ -56,7 +56,7 @@ impl Gateway {
     /// Frees the name of a bucket that its group has sealed, which is the first step of a deletion.
     pub async fn free_bucket_name(&self, pass: AuthorizedPass, entry: &DirectoryEntry) -> Result<(), S3Error> {
         self.invalidate_bucket(&entry.name);
-        undelete::free_bucket_name(self.client(pass), entry).await?.map_err(unexpected_rejection)
+        undelete::free_bucket_name(self.client(pass), entry).await?.map_err(log_unexpected_rejection)
     }
 
     /// Returns the command with its secret access key, if any, sealed with the master key. Fails if the command stores

@@ -16,7 +16,7 @@ use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_base::types::UserId;
 
 use super::identities::{self, PolicyOutcome, simulate_caller_policies};
-use super::request_context::{LOCATION_CONSTRAINT_KEY, RequestContext};
+use super::request_context::{AuthorizationContext, LOCATION_CONSTRAINT_KEY};
 use super::{AuthorizedPass, evaluation};
 use crate::gateway::Gateway;
 use crate::identity::{Caller, CallerIdentity};
@@ -132,7 +132,7 @@ impl AuthorizedPass {
         let spec =
             OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::CreateBucket).ok_or(Code::InternalError)?;
         let request_context =
-            RequestContext::for_operation(spec, request, RequestedVersion::Current).with_tags(tags.clone());
+            AuthorizationContext::for_operation(spec, request, RequestedVersion::Current).with_tags(tags.clone());
         let mut context: ConditionContext<'_> =
             request_context.with_location_known().condition_values(gateway.settings());
         if let Some(location) = location.filter(|location| !location.is_empty()) {

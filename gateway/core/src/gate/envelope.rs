@@ -27,7 +27,7 @@ impl BucketAccess {
         let emits_events = author.is_some();
         let replicates = bucket.replicates
             || matches!(&command, Command::SetBucketSetting { setting: BucketSetting::Replication, .. });
-        let client = self.gateway().client(self.pass());
+        let client = self.gateway().client(self.authorized_pass());
         let response = client
             .submit_envelope(
                 bucket.entry.group,

@@ -70,7 +70,7 @@ pub fn authorize_with_initiator<'c>(
 ) -> ActionVerdict {
     let evaluation = BucketEvaluation::new(caller, action, bucket, key, TargetObject::Unread).with_initiator(initiator);
     let decision = evaluation.decide(context);
-    record_decision(trail, action, &decision);
+    record_decision_in_trail(trail, action, &decision);
     if !decision.allowed {
         ActionVerdict::Denied
     } else if depends_on_object(caller, bucket, action, key) {
@@ -102,7 +102,7 @@ pub fn is_allowed_on_new_object<'c>(
 /// provide.
 ///
 /// # Errors
-/// Those of [`Bucket::check_acl`].
+/// Those of [`Bucket::check_acl_may_be_set`].
 pub fn check_requested_acl<'c>(
     caller: &CallerIdentity,
     actions: &[&str],
@@ -119,10 +119,10 @@ pub fn check_requested_acl<'c>(
     let is_private = *requested_acl == acl::RequestedAcl::Canned(CannedAcl::Private);
     // For a session, the decision cites the bucket policy even if the session's own policies also allow the action.
     let may_be_public = bucket.is_public && caller.session().is_none();
-    if is_private && may_be_public && !bucket.ownership.has_acls() && actions.iter().any(is_allowed_as_public) {
+    if is_private && may_be_public && !bucket.ownership.enables_acls() && actions.iter().any(is_allowed_as_public) {
         return Err(Code::AccessControlListNotSupported.into());
     }
-    bucket.check_acl(requested_acl)
+    bucket.check_acl_may_be_set(requested_acl)
 }
 
 /// Authorizes an action on an object, after [`authorize_on_bucket`] returned [`ActionVerdict::DependsOnObject`].
@@ -137,7 +137,7 @@ pub fn is_allowed_on_object<'c>(
 ) -> bool {
     let evaluation = BucketEvaluation::new(caller, action, bucket, key, TargetObject::Stored(object));
     let decision = evaluation.decide(context);
-    record_decision(trail, action, &decision);
+    record_decision_in_trail(trail, action, &decision);
     decision.allowed
 }
 
@@ -173,7 +173,7 @@ fn is_explicit_deny(decision: &AccessDecision<'_>) -> bool {
     matches!(decision.because, DecisionReason::Denies(..))
 }
 
-fn record_decision(trail: Option<&AuditTrail>, action: &str, decision: &AccessDecision<'_>) {
+fn record_decision_in_trail(trail: Option<&AuditTrail>, action: &str, decision: &AccessDecision<'_>) {
     if let Some(trail) = trail {
         trail.record_authorization(action, decision);
     }
@@ -265,7 +265,7 @@ pub fn is_service_action_allowed<'c>(
     let canonical_id = caller.id.to_string();
     let policies = service_policies(caller, own_buckets, action, &canonical_id);
     let decision = decide_service_action(caller, action, bucket_name, &policies, context);
-    record_decision(trail, action, &decision);
+    record_decision_in_trail(trail, action, &decision);
     decision.allowed
 }
 

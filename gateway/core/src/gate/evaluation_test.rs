@@ -179,8 +179,8 @@ fn root_only_operations_need_an_unrestricted_root_key() {
 fn bucket_with_acl(bucket_acl: CannedAcl, policy: Option<&str>, block: Option<&str>) -> Bucket {
     let owner = UserId([1; 16]);
     let settings = [
-        (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode()),
-        (BucketSetting::Acl, bucket_acl.to_acl(owner, owner).encode(owner)),
+        (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode_unless_default()),
+        (BucketSetting::Acl, bucket_acl.to_acl(owner, owner).encode_unless_default(owner)),
         (BucketSetting::Policy, policy.map(|text| text.to_owned().into())),
         (BucketSetting::PublicAccessBlock, block.map(|text| text.to_owned().into())),
     ];
@@ -279,7 +279,7 @@ fn a_bucket_acl_applies_only_to_bucket_permissions() {
     );
     // With ACLs disabled, a leftover ACL has no effect.
     let owner = UserId([1; 16]);
-    let acl = CannedAcl::PublicReadWrite.to_acl(owner, owner).encode(owner).unwrap();
+    let acl = CannedAcl::PublicReadWrite.to_acl(owner, owner).encode_unless_default(owner).unwrap();
     let plain_bucket = Bucket::with_settings(owner, &[(BucketSetting::Acl, acl)]);
     assert!(
         !is_allowed(&ben, "s3:ListBucket", &plain_bucket, "")
@@ -359,7 +359,7 @@ fn a_tag_variable_is_resolved_once_the_object_is_read() {
 fn grants_setting() -> (BucketSetting, Bytes) {
     let mut grants = ObjectGrants::default();
     let mut grant = |key, right, until_ms| {
-        grants.set(UserId([2; 16]), grants::GrantScope::parse(key), Some(ObjectGrant { right, until_ms }))
+        grants.set_or_remove(UserId([2; 16]), grants::GrantScope::parse(key), Some(ObjectGrant { right, until_ms }))
     };
     grant("x/*", ObjectGrantRight::Write, None);
     grant("k", ObjectGrantRight::Read, Some(u64::MAX));
@@ -403,7 +403,8 @@ fn a_grant_allows_access_unless_a_policy_denies_it() {
 #[test]
 fn with_acls_enabled_grants_do_not_cover_other_users_objects() {
     let ben = test_user(2, "ben", false);
-    let acls_enabled = (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode().unwrap());
+    let acls_enabled =
+        (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode_unless_default().unwrap());
     let bucket = Bucket::with_settings(UserId([1; 16]), &[acls_enabled, grants_setting()]);
     assert!(is_allowed_with_acl(&ben, "s3:GetObject", &bucket, 1, CannedAcl::Private));
     assert!(!is_allowed_with_acl(&ben, "s3:GetObject", &bucket, 4, CannedAcl::Private));
@@ -433,7 +434,7 @@ fn an_acl_allows_creating_uploads_but_not_adding_to_another_users() {
     for bucket in [&bucket, &bucket_with_policy(None, None)] {
         assert!(is_permitted(&ben, bucket, abort, Caller) && !is_permitted(&ben, bucket, abort, OtherUser));
         assert!(!is_permitted(&ben, bucket, abort, Unknown) && !is_permitted(&anonymous, bucket, abort, Caller));
-        assert!(!is_permitted(&ben, bucket, "s3:DeleteObject", Caller) || bucket.ownership.has_acls());
+        assert!(!is_permitted(&ben, bucket, "s3:DeleteObject", Caller) || bucket.ownership.enables_acls());
     }
     let deny_policy = PUBLIC_POLICY.replace("Allow", "Deny");
     assert!(!is_permitted(&ben, &bucket_with_policy(Some(&deny_policy), None), abort, Caller));

@@ -13,7 +13,7 @@ use cairn_gateway_policy::{
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestedVersion;
 
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::{AuthorizedPass, abac, administration, authorize_root_only};
 use crate::gateway::Gateway;
 use crate::identity::{ACCOUNT_ID, CachedRole, CallerIdentity};
@@ -198,7 +198,7 @@ pub(super) fn build_condition_context<'a>(
     request: &GatewayRequest,
     facts: &'a [(String, String)],
 ) -> Result<ConditionContext<'a>, S3Error> {
-    let request_context = RequestContext::from_request(request, RequestedVersion::Current);
+    let request_context = AuthorizationContext::from_request(request, RequestedVersion::Current);
     request_context.check_value_lengths()?;
     let mut context = request_context.condition_values(gateway.settings());
     for (key, value) in facts {
@@ -214,7 +214,7 @@ pub(super) fn build_condition_context<'a>(
 pub(super) fn not_authorized_error(caller: &CallerIdentity, action: &str, resource: &str) -> S3Error {
     let caller_arn = caller.arn();
     let problem = format!("User: {caller_arn} is not authorized to perform: {action} on resource: {resource}");
-    S3Error::with(Code::AccessDenied, problem)
+    S3Error::with_message(Code::AccessDenied, problem)
 }
 
 /// The users that an admin call may act on.

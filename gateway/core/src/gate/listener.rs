@@ -9,7 +9,7 @@ use cairn_gateway_protocol::table::OPERATION_TABLE;
 use cairn_storage_api::meta::record::DirectoryEntry;
 
 use super::access::AccessScope;
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::{AuthorizedPass, BucketAccess, EXPECTED_OWNER_HEADER, authorize_service_operation, get_object_actions};
 use crate::gateway::Gateway;
 use crate::request::GatewayRequest;
@@ -23,10 +23,10 @@ pub async fn authorize_bucket_listener(
     request: &GatewayRequest,
     bucket: &str,
 ) -> Result<Arc<DirectoryEntry>, S3Error> {
-    let request_context = RequestContext::from_request(request, RequestedVersion::Current);
+    let request_context = AuthorizationContext::from_request(request, RequestedVersion::Current);
     let scope = AccessScope::new(&["s3:ListenBucketNotification"], bucket, "")
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
-    let access = match BucketAccess::authorize(gateway, &request.caller, request_context, scope).await {
+    let access = match BucketAccess::load_and_authorize(gateway, &request.caller, request_context, scope).await {
         // An unfinished fork must not end the stream of a listener to all buckets.
         Err(error) if error.code == Code::InvalidBucketState => return Err(no_such_bucket(bucket)),
         result => result?,
@@ -46,8 +46,9 @@ pub async fn authorize_event_object(
     version: RequestedVersion,
 ) -> Result<BucketAccess, S3Error> {
     let scope = AccessScope::new(get_object_actions(&version), bucket, key);
-    let request_context = RequestContext::from_request(request, RequestedVersion::Current).for_listed_object(version);
-    BucketAccess::authorize(gateway, &request.caller, request_context, scope).await
+    let request_context =
+        AuthorizationContext::from_request(request, RequestedVersion::Current).for_listed_object(version);
+    BucketAccess::load_and_authorize(gateway, &request.caller, request_context, scope).await
 }
 
 /// Authorizes listening to events without naming a bucket. Each bucket is also authorized separately.

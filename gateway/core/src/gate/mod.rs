@@ -65,7 +65,7 @@ pub use self::identities::{
     simulate_caller_policies,
 };
 pub use self::listener::{authorize_bucket_listener, authorize_event_object, authorize_global_listener};
-use self::request_context::RequestContext;
+use self::request_context::AuthorizationContext;
 pub use self::request_context::{
     POLICY_CLAIMS, SESSION_DURATION_KEY, UNKNOWN_KEY_FACT, is_known_condition_key, is_known_trust_policy_key,
 };
@@ -132,11 +132,11 @@ pub async fn authorize_and_run(
 ) -> HandlerResult {
     let is_copy = matches!(spec.mark, OperationSelector::Header(_));
     if !is_copy && request.headers.keys().any(|name| name.as_str() == EXPECTED_SOURCE_OWNER_HEADER) {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidArgument,
             "An expected source bucket owner is valid only for copy requests.",
         )
-        .detail("ArgumentName", EXPECTED_SOURCE_OWNER_HEADER));
+        .with_detail("ArgumentName", EXPECTED_SOURCE_OWNER_HEADER));
     }
     // A row without actions would authorize anybody.
     let reply = match if spec.is_implemented() { handler } else { OperationHandler::NotImplemented } {
@@ -182,7 +182,7 @@ fn authorize_service_operation(
     if spec.operation == Operation::ListBuckets {
         return VisibleBuckets::authorize_listing(gateway, request).map(|_| AuthorizedPass(()));
     }
-    let mut request_context = RequestContext::for_operation(spec, request, RequestedVersion::Current);
+    let mut request_context = AuthorizationContext::for_operation(spec, request, RequestedVersion::Current);
     if let Some(tags) = tags {
         request_context = request_context.with_tags(tags.clone());
     }
@@ -206,7 +206,7 @@ fn authorize_service_operation(
     ];
     let extra_actions = extra_actions.into_iter().filter_map(|(is_needed, action)| is_needed.then_some(action));
     let own_buckets = gateway.own_buckets_setting();
-    for action in spec.actions(&RequestedVersion::Current).iter().copied().chain(extra_actions) {
+    for action in spec.required_actions(&RequestedVersion::Current).iter().copied().chain(extra_actions) {
         let context = || context.get_or_init(build_context);
         if !evaluation::is_service_action_allowed(
             &request.caller,
@@ -257,10 +257,10 @@ pub async fn authorize_bucket_request(
     if let Some(view) = HistoryView::from_name(&request.bucket) {
         return Box::pin(view::authorize_view_request(gateway, spec, request, version, view)).await;
     }
-    let request_context = RequestContext::for_operation(spec, request, version.clone());
-    let scope = AccessScope::new(spec.actions(version), &request.bucket, &request.key)
+    let request_context = AuthorizationContext::for_operation(spec, request, version.clone());
+    let scope = AccessScope::new(spec.required_actions(version), &request.bucket, &request.key)
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
-    match BucketAccess::authorize(gateway, &request.caller, request_context, scope).await {
+    match BucketAccess::load_and_authorize(gateway, &request.caller, request_context, scope).await {
         Err(error) if error.code == Code::AccessDenied && !request.caller.is_anonymous() => match spec.operation {
             Operation::AbortMultipartUpload | Operation::ListParts => {
                 Box::pin(authorize_as_upload_initiator(gateway, spec, request)).await
@@ -280,17 +280,17 @@ async fn authorize_as_upload_initiator(
 ) -> Result<BucketAccess, S3Error> {
     let upload_id = request.query.get("uploadId").unwrap_or_default();
     let upload: UploadId = upload_id.parse().map_err(|_| Code::AccessDenied)?;
-    let request_context = RequestContext::from_request(request, RequestedVersion::Current);
-    let scope = AccessScope::new(spec.actions(&RequestedVersion::Current), &request.bucket, &request.key)
+    let request_context = AuthorizationContext::from_request(request, RequestedVersion::Current);
+    let scope = AccessScope::new(spec.required_actions(&RequestedVersion::Current), &request.bucket, &request.key)
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER))
         .with_purpose(AccessPurpose::OwnUpload);
-    let access = BucketAccess::authorize(gateway, &request.caller, request_context, scope).await?;
+    let access = BucketAccess::load_and_authorize(gateway, &request.caller, request_context, scope).await?;
     match upload::fetch_upload_state(&access, upload).await?.1 {
         UploadState::Open(upload) if upload_initiator(&upload) == request.caller.id => Ok(access),
         UploadState::Open(_) => Err(Code::AccessDenied.into()),
         // A caller who may initiate uploads could have initiated this one, and may learn that it is gone.
         UploadState::Unknown | UploadState::Completed(_) => {
-            access.authorize_also("s3:PutObject", &request.key).await?;
+            access.authorize_extra_action_on("s3:PutObject", &request.key).await?;
             Err(no_such_upload(upload_id))
         }
     }
@@ -307,10 +307,10 @@ pub async fn authorize_grants_request(
 ) -> Result<BucketAccess, S3Error> {
     let actions: &[_] = if request.method == Method::GET { &["s3:GetBucketPolicy"] } else { &["s3:PutBucketPolicy"] };
     let scope = AccessScope::new(actions, bucket, "").with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
-    BucketAccess::authorize(
+    BucketAccess::load_and_authorize(
         gateway,
         &request.caller,
-        RequestContext::from_request(request, RequestedVersion::Current),
+        AuthorizationContext::from_request(request, RequestedVersion::Current),
         scope,
     )
     .await
@@ -362,21 +362,27 @@ pub async fn authorize_listed_object(
     {
         return Err(Code::AccessDenied.into());
     }
-    let bucket_name = listing.view().map_or(listing.bucket_name(), |view| &view.bucket_name);
-    authorize_related_read(listing, request_context, AccessScope::new(actions, bucket_name, key), listing.view()).await
+    let bucket_name = listing.history_view().map_or(listing.bucket_name(), |view| &view.bucket_name);
+    authorize_related_read(
+        listing,
+        request_context,
+        AccessScope::new(actions, bucket_name, key),
+        listing.history_view(),
+    )
+    .await
 }
 
 /// Authorizes the caller of `access` for another scope, which is in `view` if there is one.
 async fn authorize_related_read(
     access: &BucketAccess,
-    request_context: RequestContext,
+    request_context: AuthorizationContext,
     scope: AccessScope,
     view: Option<&Arc<HistoryView>>,
 ) -> Result<BucketAccess, S3Error> {
     let gateway = access.gateway();
     match view {
         Some(view) => Box::pin(view::authorize_in_view(gateway, access.caller(), request_context, scope, view)).await,
-        None => BucketAccess::authorize(gateway, access.caller(), request_context, scope).await,
+        None => BucketAccess::load_and_authorize(gateway, access.caller(), request_context, scope).await,
     }
 }
 
@@ -400,13 +406,18 @@ pub async fn authorize_delivery_target(
     encryption: HeaderMap,
 ) -> Result<BucketAccess, S3Error> {
     let scope = AccessScope::new(&["s3:PutObject"], bucket, key);
-    BucketAccess::authorize(source.gateway(), source.caller(), RequestContext::for_delivery(request, encryption), scope)
-        .await
+    BucketAccess::load_and_authorize(
+        source.gateway(),
+        source.caller(),
+        AuthorizationContext::for_delivery(request, encryption),
+        scope,
+    )
+    .await
 }
 
 /// Whether the request was safe from eavesdropping in transit.
 pub fn is_transport_confidential(gateway: &Gateway, request: &GatewayRequest) -> bool {
-    RequestContext::from_request(request, RequestedVersion::Current)
+    AuthorizationContext::from_request(request, RequestedVersion::Current)
         .is_transport_confidential(&gateway.settings().trusted_proxies)
 }
 
@@ -441,7 +452,7 @@ pub async fn explain_access(
     key: &str,
     source_address: Option<IpAddr>,
 ) -> Result<ExplainedDecision, S3Error> {
-    let context = RequestContext::without_request(source_address).condition_values(gateway.settings());
+    let context = AuthorizationContext::without_request(source_address).condition_values(gateway.settings());
     let own_buckets = gateway.own_buckets_setting();
     match action {
         "s3:ListAllMyBuckets" => {
@@ -466,7 +477,7 @@ pub async fn explain_access(
         if let Some(object) = gateway.client(AuthorizedPass(())).read(loaded_bucket.entry.group, query).await?.object {
             let owner = object.record.owner;
             let attributes = object.record.attributes;
-            let acl = Acl::decode(attributes.label(VersionLabel::Acl), owner);
+            let acl = Acl::decode_or_owner_only(attributes.label(VersionLabel::Acl), owner);
             let tags = TagSet::decode(attributes.label(VersionLabel::Tags))?;
             let facts = ObjectFacts { owner, acl: &acl, tags: &tags };
             let bucket_decision =

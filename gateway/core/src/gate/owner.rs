@@ -9,7 +9,7 @@ use cairn_storage_base::types::{GroupId, UserId};
 use http::HeaderValue;
 
 use super::access::{AccessPurpose, AccessScope};
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::{AuthorizedPass, BucketAccess};
 use crate::gateway::Gateway;
 
@@ -53,7 +53,7 @@ pub async fn authorize_as_owner(
     let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
     let scope =
         AccessScope::new(actions, &bucket.name, "").with_expected_owner(Some(&expected_owner_header(bucket.owner)?));
-    BucketAccess::authorize(gateway, &caller, RequestContext::without_request(None), scope).await
+    BucketAccess::load_and_authorize(gateway, &caller, AuthorizationContext::without_request(None), scope).await
 }
 
 /// Authorizes reading one version of an object as its bucket's owner, in order to replicate it. As for GetObject, the
@@ -69,10 +69,10 @@ pub async fn authorize_replication_read(
     version: RequestedVersion,
 ) -> Result<BucketAccess, S3Error> {
     let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
-    let request_context = RequestContext::without_request(None).for_source_read(version);
+    let request_context = AuthorizationContext::without_request(None).for_source_read(version);
     let authorize = |actions| {
         let scope = AccessScope::new(actions, &bucket.name, key).with_purpose(AccessPurpose::Replication(bucket.id));
-        Box::pin(BucketAccess::authorize(gateway, &caller, request_context.clone(), scope))
+        Box::pin(BucketAccess::load_and_authorize(gateway, &caller, request_context.clone(), scope))
     };
     match authorize(&["s3:GetObjectVersion"]).await {
         Err(error) if error.code == Code::AccessDenied => authorize(&["s3:GetObjectVersionForReplication"]).await,

@@ -74,8 +74,14 @@ impl BucketAccess {
         let entry = &bucket.entry;
         let widen = async {
             let _turn = gateway.0.quota_share_locks.lock(entry.owner).await;
-            shares::try_enlarge_share(gateway.client(self.pass()), entry.owner, entry.group, growth, is_first_attempt)
-                .await
+            shares::try_enlarge_share(
+                gateway.client(self.authorized_pass()),
+                entry.owner,
+                entry.group,
+                growth,
+                is_first_attempt,
+            )
+            .await
         };
         Ok(tokio::time::timeout(WIDEN_TIMEOUT, widen).await.map_err(|_| Code::SlowDown)??)
     }

@@ -12,7 +12,7 @@ use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
 use cairn_gateway_protocol::table::OperationSpec;
 
 use super::access::{AccessPurpose, AccessScope, HistoryView};
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::{BucketAccess, EXPECTED_OWNER_HEADER, history};
 use crate::gateway::Gateway;
 use crate::identity::Caller;
@@ -46,8 +46,8 @@ pub(super) async fn authorize_view_request(
     if !VIEW_OPERATIONS.contains(&spec.operation) {
         return Err(if request.caller.is_anonymous() { Code::AccessDenied.into() } else { view.read_only_error() });
     }
-    let request_context = RequestContext::for_operation(spec, request, version.clone());
-    let scope = AccessScope::new(spec.actions(version), &view.bucket_name, &request.key)
+    let request_context = AuthorizationContext::for_operation(spec, request, version.clone());
+    let scope = AccessScope::new(spec.required_actions(version), &view.bucket_name, &request.key)
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
     authorize_in_view(gateway, &request.caller, request_context, scope, &view).await
 }
@@ -56,13 +56,13 @@ pub(super) async fn authorize_view_request(
 pub(super) async fn authorize_in_view(
     gateway: &Gateway,
     caller: &Caller,
-    request_context: RequestContext,
+    request_context: AuthorizationContext,
     scope: AccessScope,
     view: &Arc<HistoryView>,
 ) -> Result<BucketAccess, S3Error> {
     history::check_history_available(gateway, caller)?;
     history::check_not_in_future(&view.point).map_err(|error| view.missing_bucket_error(&error))?;
-    match BucketAccess::authorize(
+    match BucketAccess::load_and_authorize(
         gateway,
         caller,
         request_context,

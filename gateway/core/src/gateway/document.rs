@@ -66,7 +66,7 @@ impl DocumentBudget {
 
     /// Returns an empty reservation that may grow to `max_len` bytes.
     fn empty_reservation(&self, user: UserId, max_len: usize) -> DocumentReservation {
-        DocumentReservation { claim: self.0.open_reservation(user, len_to_kib(max_len)), max_len }
+        DocumentReservation { claim: self.0.empty_reservation(user, len_to_kib(max_len)), max_len }
     }
 }
 
@@ -76,7 +76,7 @@ impl DocumentReservation {
             return Ok(());
         }
         let _wait = MemoryWait::begin(MemoryPart::Queues);
-        timeout(RESERVE_TIMEOUT, self.claim.grow_to(len_to_kib(len))).await.map_err(|_| Code::SlowDown.into())
+        timeout(RESERVE_TIMEOUT, self.claim.wait_to_grow_to(len_to_kib(len))).await.map_err(|_| Code::SlowDown.into())
     }
 }
 
@@ -111,7 +111,7 @@ impl GatewayRequest {
     /// # Errors
     /// `MaxMessageLengthExceeded`, `IncompleteBody`, `RequestTimeout`, `SlowDown` if too many documents are being read,
     /// or the error of a failed verification.
-    pub async fn read_document(&mut self, gateway: &Gateway) -> Result<RequestDocument, S3Error> {
+    pub async fn read_verified_body(&mut self, gateway: &Gateway) -> Result<RequestDocument, S3Error> {
         let limit = self.document_len;
         let bounds = &gateway.settings().bounds;
         let content_md5 = checksum::parse_content_md5(&self.headers)?;
@@ -162,7 +162,7 @@ async fn read_body(
         let frame = frame.map_err(|error| body_read_error(&error))?;
         let Ok(bytes) = frame.into_data() else { continue };
         match &mut decoder {
-            Some(decoder) => decoder.push(bytes, &mut fragments)?,
+            Some(decoder) => decoder.decode_into(bytes, &mut fragments)?,
             None => fragments.push(bytes),
         }
         for fragment in fragments.drain(..) {
@@ -178,7 +178,7 @@ async fn read_body(
             buffer.extend_from_slice(&fragment);
         }
     }
-    let trailers = decoder.map(AwsChunkedDecoder::finish).transpose()?.unwrap_or_default();
+    let trailers = decoder.map(AwsChunkedDecoder::finish_and_verify_trailers).transpose()?.unwrap_or_default();
     Ok((buffer.into(), trailers))
 }
 

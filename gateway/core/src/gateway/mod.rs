@@ -150,7 +150,7 @@ impl Gateway {
     pub fn admit_login_attempt(&self, limit_key: impl FnOnce() -> RateLimitKey) -> Result<(), S3Error> {
         self.0.login_limiter.try_admit(Instant::now(), limit_key).map_err(|wait| {
             let message = format!("Too many attempts. Try again in {} seconds.", wait.as_secs() + 1);
-            S3Error::with(Code::SlowDown, message)
+            S3Error::with_message(Code::SlowDown, message)
         })
     }
 
@@ -170,7 +170,7 @@ impl Gateway {
 
     /// Whether a bucket with this object ownership accepts the requested ACL and ignores it, as MinIO does.
     pub fn ignores_acl(&self, ownership: ObjectOwnership, acl: &RequestedAcl) -> bool {
-        matches!(acl, RequestedAcl::Canned(_)) && !ownership.has_acls() && self.has_minio_defaults()
+        matches!(acl, RequestedAcl::Canned(_)) && !ownership.enables_acls() && self.has_minio_defaults()
     }
 
     pub fn cluster_id(&self) -> cairn_storage_base::types::ClusterId {
@@ -272,7 +272,7 @@ impl Gateway {
     }
 
     /// Returns the display name that responses show for a user id. Empty for a deleted user.
-    pub async fn display_name(&self, id: UserId) -> Result<String, S3Error> {
+    pub async fn look_up_display_name(&self, id: UserId) -> Result<String, S3Error> {
         let user = self.0.users.find_by_id(id).await?;
         Ok(user.map(|user| user.display_name.clone()).unwrap_or_default())
     }
@@ -346,7 +346,7 @@ impl Gateway {
     /// Returns the cached bucket, which may be stale.
     pub fn cached_bucket(&self, name: &str) -> Option<Arc<Bucket>> {
         let generation = self.0.client.map().generation.stamp();
-        self.0.buckets.get(name).filter(|bucket| bucket.is_from_generation(generation))
+        self.0.buckets.get_unexpired(name).filter(|bucket| bucket.is_from_generation(generation))
     }
 
     pub(crate) fn cache_bucket(&self, bucket: Arc<Bucket>) {
@@ -362,7 +362,7 @@ impl Gateway {
     /// # Errors
     /// `NoSuchBucket` if the name was recently found missing.
     pub(crate) fn admit_anonymous_lookup(&self, name: &str) -> Result<bool, S3Error> {
-        if self.0.missing_buckets.get(name).is_some() {
+        if self.0.missing_buckets.get_unexpired(name).is_some() {
             return Err(no_such_bucket(name));
         }
         Ok(self.0.anonymous_lookups.try_admit_shared(Instant::now()))

@@ -10,7 +10,7 @@ const MAX_NAME_LEN: usize = 128;
 pub fn validate_entity_name(name: &str) -> Result<String, S3Error> {
     if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed_in_name) {
         let message = "A name must consist of 1 to 128 letters, digits and +=,.@_- characters.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     Ok(name.to_owned())
 }
@@ -37,7 +37,7 @@ pub fn validate_policy_name(name: &str) -> Result<String, S3Error> {
     validate_entity_name(name).map_err(|error| match validate_entity_name(&policy_name_for_group(name)) {
         Ok(escaped) => {
             let hint = format!("For an LDAP or OpenID Connect group of this name, name the policy {escaped}.");
-            S3Error::with(error.code, format!("{} {hint}", error.message()))
+            S3Error::with_message(error.code, format!("{} {hint}", error.message()))
         }
         Err(_) => error,
     })
@@ -49,7 +49,7 @@ pub fn validate_entity_path(path: &str) -> Result<String, S3Error> {
     if !is_path || path.len() > MAX_IAM_PATH_LEN || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
         let message =
             "A path must begin and end with /, and have up to 512 printable ASCII characters, without spaces.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     Ok(path.to_owned())
 }

@@ -16,11 +16,11 @@ const ACCESS_KEY_LEN: usize = 20;
 const SECRET_KEY_LEN: usize = 40;
 
 /// Builds a user with random keys. Returns `InvalidArgument` for an invalid name or display name.
-pub fn new_user(request: NewUser) -> Result<UserRecord, S3Error> {
+pub fn new_user_with_random_keys(request: NewUser) -> Result<UserRecord, S3Error> {
     let name = validate_user_name(&request.name)?;
     let display_name = request.display_name.unwrap_or_else(|| name.clone());
     if display_name.len() > 4 * MAX_NAME_LEN || display_name.chars().any(char::is_control) {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidArgument,
             "The display name is too long or has control characters. The limit is 256 bytes.",
         ));
@@ -35,7 +35,7 @@ pub fn validate_user_name(name: &str) -> Result<String, S3Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'@' | b'+' | b'=');
     if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed) {
         let message = "A user name must have 1 to 64 characters, using only letters, digits and -_.@+=.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     Ok(name.to_owned())
 }
@@ -66,8 +66,8 @@ mod tests {
 
     #[test]
     fn a_new_user_has_unique_keys_and_is_not_root() {
-        let first = new_user(user_request("anna")).unwrap();
-        let second = new_user(user_request("anna")).unwrap();
+        let first = new_user_with_random_keys(user_request("anna")).unwrap();
+        let second = new_user_with_random_keys(user_request("anna")).unwrap();
         assert_ne!((first.id, &first.access_key), (second.id, &second.access_key));
         assert_ne!(first.secret_key, second.secret_key);
         assert_eq!((first.access_key.len(), first.secret_key.len()), (20, 40));
@@ -78,9 +78,11 @@ mod tests {
     #[test]
     fn invalid_names_are_rejected() {
         for name in ["", "a b", "a/b", "ü", &"x".repeat(65)] {
-            assert!(new_user(user_request(name)).is_err(), "{name}");
+            assert!(new_user_with_random_keys(user_request(name)).is_err(), "{name}");
         }
         let display_name = Some("Anna\n".to_owned());
-        assert!(new_user(NewUser { name: "anna".to_owned(), display_name, needs_policy: false }).is_err());
+        assert!(
+            new_user_with_random_keys(NewUser { name: "anna".to_owned(), display_name, needs_policy: false }).is_err()
+        );
     }
 }

@@ -27,7 +27,7 @@ impl SignerCredentials {
     /// `InvalidAccessKeyId` if the access key is malformed.
     pub fn new(access_key: &str, session_token: Option<String>) -> Result<Self, S3Error> {
         if access_key.len() > MAX_ACCESS_KEY_LEN || !access_key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(S3Error::new(Code::InvalidAccessKeyId).detail("AWSAccessKeyId", access_key));
+            return Err(S3Error::new(Code::InvalidAccessKeyId).with_detail("AWSAccessKeyId", access_key));
         }
         Ok(Self { access_key: access_key.to_owned(), token: session_token })
     }

@@ -1,7 +1,7 @@
 //! The responses of Cairn's own APIs.
 
 use axum::response::{IntoResponse, Response};
-use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::call::to_sorted_json;
 use cairn_gateway_protocol::error::S3Error;
 use http::{StatusCode, header};
 use serde::Serialize;
@@ -18,7 +18,7 @@ impl<T: Serialize> IntoResponse for SortedJson<T> {
 }
 
 pub fn json_response(body: impl Serialize) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], encode_body(&body)).into_response()
+    ([(header::CONTENT_TYPE, "application/json")], to_sorted_json(&body)).into_response()
 }
 
 pub fn no_content() -> Response {

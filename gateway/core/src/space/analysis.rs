@@ -141,7 +141,7 @@ impl<'a> SpaceAnalysis<'a> {
     fn unreferenced_chunk_bytes(&self, SpaceMeasurement { usage, marked_chunks }: &SpaceMeasurement) -> Option<u64> {
         let accounted = usage.all_versions + usage.history + usage.deleted_buckets + usage.uploads + usage.garbage;
         // Short chunks are stored as copies under every scheme.
-        let copies = self.facts.overview.map.copy_count().max(1) as u64;
+        let copies = self.facts.overview.map.achievable_copy_count().max(1) as u64;
         let min_logical_bytes = |bytes: u64| self.without_redundancy(bytes).min(bytes / copies);
         let bytes =
             min_logical_bytes(self.chunk_bytes.saturating_sub(marked_chunks.bytes)).saturating_sub(accounted.bytes);
@@ -151,7 +151,7 @@ impl<'a> SpaceAnalysis<'a> {
     fn without_redundancy(&self, bytes: u64) -> u64 {
         let map = &self.facts.overview.map;
         let (stored, data) = match map.layout.form_for(u32::MAX) {
-            StorageForm::Copies => (map.copy_count().max(1), 1),
+            StorageForm::Copies => (map.achievable_copy_count().max(1), 1),
             StorageForm::Shards(scheme) => (scheme.width(), scheme.data_shards()),
         };
         bytes / stored as u64 * data as u64

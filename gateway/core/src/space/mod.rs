@@ -50,7 +50,7 @@ pub struct SpaceCache {
 
 impl SpaceCache {
     /// Returns a recent measurement.
-    pub fn measurement(&self, client: &Client) -> BoxFuture<'static, SpaceMeasurement> {
+    pub fn get_or_measure(&self, client: &Client) -> BoxFuture<'static, SpaceMeasurement> {
         self.measurement.get_or_start(cache_ttl(client), || measure_space(client.clone()).boxed()).boxed()
     }
 
@@ -59,7 +59,7 @@ impl SpaceCache {
     pub(crate) fn storage_full_message(&self, client: &Client) -> BoxFuture<'static, Option<String>> {
         self.explanation
             .get_or_start(cache_ttl(client), || {
-                build_storage_full_message(client.clone(), self.measurement(client)).boxed()
+                build_storage_full_message(client.clone(), self.get_or_measure(client)).boxed()
             })
             .boxed()
     }
@@ -80,7 +80,7 @@ async fn build_storage_full_message(
     measurement: BoxFuture<'static, SpaceMeasurement>,
 ) -> Option<String> {
     let queries = async {
-        tokio::join!(measurement, client.overview(), client.node_reports(), backup::fetch_backup_status(&client))
+        tokio::join!(measurement, client.fetch_overview(), client.node_reports(), backup::fetch_backup_status(&client))
     };
     let (measurement, overview, reports, backup) = timeout(EXPLAIN_TIMEOUT, queries).await.ok()?;
     let facts = ClusterFacts { overview: &overview.ok()?, reports: &reports, unavailable: &[] };

@@ -34,7 +34,7 @@ impl UploadBufferReservation {
 
     /// Returns the next empty block: [`UPLOAD_BLOCK_LEN`] bytes, or the rest of the reservation. With `will_encrypt`,
     /// the block accepts less data, so that the data still fits after encryption.
-    pub(crate) fn take_block(&mut self, will_encrypt: bool) -> Option<UploadBlock> {
+    pub(crate) fn allocate_block(&mut self, will_encrypt: bool) -> Option<UploadBlock> {
         let capacity = self.permit.num_permits().min(UPLOAD_BLOCK_LEN);
         let permit = self.permit.split(capacity).filter(|_| capacity > 0)?;
         let is_aligned = capacity > MAX_UNALIGNED_LEN;

@@ -86,7 +86,7 @@ impl UploadBufferBudget {
             _ => None,
         };
         let pin = (min_len > 0)
-            .then(|| self.pinned_budget.open_reservation((), len_with_parity(scheme, min_len).min(self.pin_quota)));
+            .then(|| self.pinned_budget.empty_reservation((), len_with_parity(scheme, min_len).min(self.pin_quota)));
         let opened_at = Instant::now();
         let (id, eviction) = self.open_chunks.lock().insert(opened_at);
         let pool = self.clone();
@@ -99,7 +99,7 @@ impl UploadBufferBudget {
             return Some(());
         }
         let _waiting = (WaiterGuard::new(self), MemoryWait::begin(MemoryPart::Uploads));
-        timeout(self.max_wait, pin.grow_to(bytes)).await.ok()
+        timeout(self.max_wait, pin.wait_to_grow_to(bytes)).await.ok()
     }
 
     /// Takes `bytes` of the pool, waiting in the queue of `size`. Returns `None` on timeout.
@@ -186,8 +186,8 @@ pub(crate) struct ChunkAllocator {
 
 impl ChunkAllocator {
     /// Returns an empty block of at most `max_len` bytes. All earlier blocks must be full. A block never crosses the
-    /// chunk's minimum length. See [`UploadBufferReservation::take_block`] for `will_encrypt`.
-    pub(crate) async fn next_block(
+    /// chunk's minimum length. See [`UploadBufferReservation::allocate_block`] for `will_encrypt`.
+    pub(crate) async fn allocate_next_block(
         &mut self,
         max_len: usize,
         will_encrypt: bool,
@@ -209,7 +209,7 @@ impl ChunkAllocator {
         let piece_len = self.scheme.map_or(self.len, |scheme| shard_len(scheme, self.len as u32) as usize);
         let mut reservation =
             UploadBufferReservation::new(permit.ok_or(NextBlockError::TimedOut)?, chunk_page_offset(piece_len));
-        let block = reservation.split(end - self.allocated).and_then(|mut data| data.take_block(will_encrypt));
+        let block = reservation.split(end - self.allocated).and_then(|mut data| data.allocate_block(will_encrypt));
         match &mut self.parity {
             Some(parity) => parity.merge(reservation),
             None => self.parity = self.scheme.map(|_| reservation),
@@ -235,7 +235,7 @@ impl ChunkAllocator {
     }
 
     /// Ends the chunk. Returns the memory for its parity, if it is to be erasure-coded.
-    pub(crate) fn close(mut self) -> Option<UploadBufferReservation> {
+    pub(crate) fn into_parity_reservation(mut self) -> Option<UploadBufferReservation> {
         self.parity.take()
     }
 }

@@ -13,7 +13,7 @@ fn open_chunk(pool: &Arc<UploadBufferBudget>, len: usize) -> ChunkAllocator {
 async fn take_blocks(chunk: &mut ChunkAllocator, count: usize) -> Vec<UploadBlock> {
     let mut blocks = Vec::new();
     for _ in 0..count {
-        blocks.push(chunk.next_block(UPLOAD_BLOCK_LEN, false).await.unwrap());
+        blocks.push(chunk.allocate_next_block(UPLOAD_BLOCK_LEN, false).await.unwrap());
     }
     blocks
 }
@@ -22,9 +22,9 @@ async fn take_blocks(chunk: &mut ChunkAllocator, count: usize) -> Vec<UploadBloc
 async fn a_block_is_released_with_its_last_reference() {
     let pool = UploadBufferBudget::new(4 * UPLOAD_BLOCK_LEN, 0, LONG_TIMEOUT);
     let mut chunk = open_chunk(&pool, UPLOAD_BLOCK_LEN + 10);
-    let mut first = chunk.next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
-    let mut second = chunk.next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
-    assert!(matches!(chunk.next_block(UPLOAD_BLOCK_LEN, false).await, Err(NextBlockError::Complete)));
+    let mut first = chunk.allocate_next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
+    let mut second = chunk.allocate_next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
+    assert!(matches!(chunk.allocate_next_block(UPLOAD_BLOCK_LEN, false).await, Err(NextBlockError::Complete)));
     drop(chunk);
     let mut source = Bytes::from(vec![7u8; UPLOAD_BLOCK_LEN + 20]);
     assert_eq!(first.fill_from(&mut source, usize::MAX), UPLOAD_BLOCK_LEN);
@@ -43,7 +43,7 @@ async fn a_block_is_released_with_its_last_reference() {
 async fn a_truncated_block_holds_at_most_twice_its_length() {
     let pool = UploadBufferBudget::new(UPLOAD_BLOCK_LEN, 0, LONG_TIMEOUT);
     for (len, held) in [(UPLOAD_BLOCK_LEN / 2, UPLOAD_BLOCK_LEN), (10, 10), (0, 0)] {
-        let mut block = open_chunk(&pool, UPLOAD_BLOCK_LEN).next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
+        let mut block = open_chunk(&pool, UPLOAD_BLOCK_LEN).allocate_next_block(UPLOAD_BLOCK_LEN, false).await.unwrap();
         block.append(&vec![7; UPLOAD_BLOCK_LEN]);
         block.truncate(len);
         let bytes = block.freeze();
@@ -66,10 +66,13 @@ async fn long_blocks_have_the_same_page_alignment_as_on_disk() {
 async fn a_waiter_that_times_out_is_no_longer_counted() {
     let pool = UploadBufferBudget::new(10, 0, LONG_TIMEOUT);
     let held = take_blocks(&mut open_chunk(&pool, 8), 1).await;
-    assert!(matches!(open_chunk(&pool, 3).next_block(UPLOAD_BLOCK_LEN, false).await, Err(NextBlockError::TimedOut)));
+    assert!(matches!(
+        open_chunk(&pool, 3).allocate_next_block(UPLOAD_BLOCK_LEN, false).await,
+        Err(NextBlockError::TimedOut)
+    ));
     assert!(!pool.is_contended());
     drop(held);
-    assert!(open_chunk(&pool, 10).next_block(UPLOAD_BLOCK_LEN, false).await.is_ok());
+    assert!(open_chunk(&pool, 10).allocate_next_block(UPLOAD_BLOCK_LEN, false).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,7 +116,7 @@ async fn pinned_chunks_reach_their_minimum_and_delay_only_each_other() {
     let _held = take_blocks(&mut pinned, 4).await;
     let second = pool
         .open_chunk(MAX_CHUNK_LEN, 2 * UPLOAD_BLOCK_LEN, StorageForm::Copies)
-        .next_block(UPLOAD_BLOCK_LEN, false)
+        .allocate_next_block(UPLOAD_BLOCK_LEN, false)
         .await;
     assert!(matches!(second, Err(NextBlockError::TimedOut)));
     let mut other = open_chunk(&pool, MAX_CHUNK_LEN);

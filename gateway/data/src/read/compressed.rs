@@ -51,7 +51,7 @@ impl CompressedChunk {
                 range: range.start as u32..range.end as u32,
                 chunk_len: self.stored_len,
             };
-            reader.fetch_range(&chunk_range, last_form).await.map(VecDeque::from)
+            reader.fetch_stored_range(&chunk_range, last_form).await.map(VecDeque::from)
         };
         let requested_range = chunk_range.range.start as usize..chunk_range.range.end as usize;
         // One request is enough if the whole chunk is wanted, or is no longer than the block that a disk reads anyway.

@@ -76,11 +76,11 @@ impl<'a> CopyCandidates<'a> {
         let map = self.map;
         let client = &self.reader.client;
         let mut order = (self.reader.placement_fn)(&self.chunk_range.id, map);
-        let assigned_count = if map.layout.uses_ranges() { 0 } else { map.copy_count() };
+        let assigned_count = if map.layout.uses_ranges() { 0 } else { map.achievable_copy_count() };
         let may_be_coded = holders::may_be_coded(&map.layout, self.chunk_range.chunk_len);
         if may_be_coded {
             // The assigned disks and their first stand-ins, which include the disks that rendezvous hashing chose.
-            order.truncate(2 * map.copy_count());
+            order.truncate(2 * map.achievable_copy_count());
             order.splice(0..0, self.scope.located_disks(self.chunk_range.id));
         } else {
             order.extend(map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id));
@@ -117,7 +117,7 @@ impl ChunkFetcher {
     /// Reads a range of a chunk from the first disk that returns it. Fails over on errors, and also tries one more disk
     /// (a hedged read) whenever those already tried are slow. If no copy is intact, reads each block from a copy in
     /// which that block is intact.
-    pub(super) async fn read_copies(
+    pub(super) async fn read_from_any_copy(
         &self,
         map: &ClusterMap,
         chunk_range: &ChunkRange,

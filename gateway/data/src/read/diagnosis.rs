@@ -84,7 +84,7 @@ impl ReadDiagnosis {
     }
 
     /// If the chunk needs repair, returns the disks that are known to have an intact copy.
-    pub(super) fn repair_sources(&self) -> Option<Vec<DiskId>> {
+    pub(super) fn intact_disks_if_needs_repair(&self) -> Option<Vec<DiskId>> {
         let state = self.0.lock();
         // An unreadable copy is still in its disk's index. Repair reads every copy only if none is known good.
         let intact_disk = state.intact_disk.filter(|_| !state.is_unreadable);

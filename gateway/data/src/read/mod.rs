@@ -60,7 +60,7 @@ const MAX_BUSY_ATTEMPTS: u32 = 4;
 /// The delay before the first retry of a read on a busy disk.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A range within a chunk of `chunk_len` bytes. A stream counts the object's bytes, and [`ChunkFetcher::fetch_range`]
+/// A range within a chunk of `chunk_len` bytes. A stream counts the object's bytes, and [`ChunkFetcher::fetch_stored_range`]
 /// the stored ones, which differ for an encrypted or compressed chunk.
 struct ChunkRange {
     id: ChunkId,
@@ -123,7 +123,11 @@ impl ChunkFetcher {
     }
 
     /// Reads a range of a chunk's stored bytes, from whichever form has them.
-    async fn fetch_range(&self, chunk_range: &ChunkRange, last_form: &LastSeenForm) -> Result<Vec<Bytes>, ReadError> {
+    async fn fetch_stored_range(
+        &self,
+        chunk_range: &ChunkRange,
+        last_form: &LastSeenForm,
+    ) -> Result<Vec<Bytes>, ReadError> {
         if let Some(buffers) = self.chunk_cache.read_range(&chunk_range.id, chunk_range.chunk_len, &chunk_range.range) {
             metrics::counter!("cairn_recent_chunk_reads_total").increment(1);
             return Ok(buffers);
@@ -135,12 +139,17 @@ impl ChunkFetcher {
             None => Box::pin(self.search_all_disks(map, chunk_range, last_form, &diagnosis)).await,
         };
         if let Some(intact_disks) =
-            diagnosis.repair_sources().filter(|_| !matches!(result, Err(ReadError::NotRestored)))
+            diagnosis.intact_disks_if_needs_repair().filter(|_| !matches!(result, Err(ReadError::NotRestored)))
         {
             self.repair_reporter.report_damaged(chunk_range.id, intact_disks);
         }
         if let Ok(buffers) = &result {
-            self.chunk_cache.record_miss(chunk_range.id, chunk_range.chunk_len, chunk_range.range.start, buffers);
+            self.chunk_cache.record_miss_and_cache_if_hot(
+                chunk_range.id,
+                chunk_range.chunk_len,
+                chunk_range.range.start,
+                buffers,
+            );
         }
         result
     }
@@ -155,7 +164,7 @@ impl ChunkFetcher {
         diagnosis: &ReadDiagnosis,
     ) -> Option<Vec<Bytes>> {
         if !holders::may_be_coded(&map.layout, chunk_range.chunk_len) {
-            return self.read_copies(map, chunk_range, scope, diagnosis).await;
+            return self.read_from_any_copy(map, chunk_range, scope, diagnosis).await;
         }
         let preferred_form = *last_form.0.lock();
         let current_form = map.layout.form_for(chunk_range.chunk_len);
@@ -165,7 +174,7 @@ impl ChunkFetcher {
                 diagnosis.clear_missing();
             }
             let buffers = match form {
-                StorageForm::Copies => self.read_copies(map, chunk_range, scope, diagnosis).await,
+                StorageForm::Copies => self.read_from_any_copy(map, chunk_range, scope, diagnosis).await,
                 StorageForm::Shards(scheme) => {
                     Box::pin(self.read_shards(map, chunk_range, scheme, scope, diagnosis)).await
                 }
@@ -251,7 +260,7 @@ impl ChunkFetcher {
         Err(error)
     }
 
-    /// Reads a range of an encrypted chunk with [`ChunkFetcher::fetch_range`], and decrypts it. The range refers to the
+    /// Reads a range of an encrypted chunk with [`ChunkFetcher::fetch_stored_range`], and decrypts it. The range refers to the
     /// plaintext.
     async fn fetch_and_decrypt(
         &self,
@@ -269,8 +278,9 @@ impl ChunkFetcher {
             len,
         ];
         let [from, to, len] = stored_offsets.map(|at| u32::try_from(at).unwrap_or(u32::MAX));
-        let segments =
-            self.fetch_range(&ChunkRange { id: chunk_range.id, range: from..to, chunk_len: len }, last_form).await?;
+        let segments = self
+            .fetch_stored_range(&ChunkRange { id: chunk_range.id, range: from..to, chunk_len: len }, last_form)
+            .await?;
         let mut plaintexts = key.decrypt_segments(first_segment, segments).inspect_err(|error| {
             tracing::error!(chunk = %chunk_range.id, %error, "failed to decrypt a chunk");
         })?;
@@ -311,7 +321,7 @@ impl ChunkFetcher {
         if attempt > 1 {
             sleep(BUSY_RETRY_DELAY * (attempt - 1)).await;
         }
-        let Some(service) = self.client.disk(disk) else {
+        let Some(service) = self.client.disk_service(disk) else {
             return Err(DiskError::Unavailable("the disk is not in the cluster map".into()));
         };
         let tracked_read = self.loads.track_read(disk);

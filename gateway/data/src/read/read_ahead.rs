@@ -133,7 +133,7 @@ impl ParkedReadReaper {
     async fn run(self: Arc<Self>) {
         loop {
             sleep(REAP_INTERVAL).await;
-            let streams = self.live_streams();
+            let streams = self.prune_and_list_streams();
             if streams.is_empty() {
                 return;
             }
@@ -145,7 +145,7 @@ impl ParkedReadReaper {
         }
     }
 
-    fn live_streams(&self) -> Vec<Weak<ParkedReads>> {
+    fn prune_and_list_streams(&self) -> Vec<Weak<ParkedReads>> {
         let mut streams = self.streams.lock();
         streams.retain(|parked| parked.strong_count() > 0);
         streams.clone()

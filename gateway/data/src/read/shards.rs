@@ -33,7 +33,7 @@ impl HedgeAllowance {
         Self(AtomicU32::new(Self::MAX_CREDIT))
     }
 
-    fn count_read(&self) {
+    fn earn_credit_for_read(&self) {
         let _ =
             self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| (it < Self::MAX_CREDIT).then_some(it + 1));
     }
@@ -104,7 +104,7 @@ impl StripeRead<'_> {
         self.reader.client.is_up(holder.disk)
     }
 
-    fn shard_source(&self, shard: Shard) -> ShardCandidates {
+    fn candidate_disks_for(&self, shard: Shard) -> ShardCandidates {
         let mut holders = holders::candidates_in_row(self.map, &self.shard_id(shard), self.chunk_range.chunk_len);
         for disk in self.scope.located_disks(self.shard_id(shard)) {
             holders::push_unique(&mut holders, CandidateDisk { disk, is_expected: false });
@@ -131,8 +131,8 @@ impl StripeRead<'_> {
     /// Reads a range of a data shard, or restores it if that fails or is slow.
     async fn read_data_shard(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
         let reader = self.reader;
-        let source = self.shard_source(shard);
-        reader.shard_hedges.count_read();
+        let source = self.candidate_disks_for(shard);
+        reader.shard_hedges.earn_credit_for_read();
         let mut direct_read =
             pin!(async { self.fetch_shard(&source, range.clone()).await.map(|fetched| fetched.bytes) });
         while source.holders.iter().any(|holder| self.is_up(holder)) {
@@ -170,7 +170,7 @@ impl StripeRead<'_> {
             }
             // More than m shards may be damaged in different blocks, each of which still has k intact ones.
             for block in split_range(range, CHECKSUM_BLOCK_LEN as u32) {
-                match self.fetch_shard(&self.shard_source(shard), block.clone()).await {
+                match self.fetch_shard(&self.candidate_disks_for(shard), block.clone()).await {
                     Some(fetched) => reconstructed.extend(fetched.bytes),
                     None => reconstructed.push(self.reconstruct_window(shard, block, &mut trailer).await?),
                 }
@@ -192,7 +192,7 @@ impl StripeRead<'_> {
         let end = range.end.next_multiple_of(block).min(shard_payload_len(scheme, self.chunk_range.chunk_len));
         let blocks = range.start - range.start % block..end;
         let mut sources: Vec<ShardCandidates> =
-            scheme.shards().filter(|it| *it != shard).map(|it| self.shard_source(it)).collect();
+            scheme.shards().filter(|it| *it != shard).map(|it| self.candidate_disks_for(it)).collect();
         sources.retain(|source| !source.holders.is_empty());
         sources.sort_by_cached_key(|it| (!self.is_up(&it.holders[0]), reader.slow_disks.is_slow(it.holders[0].disk)));
         if sources.len() < scheme.data_shards() {

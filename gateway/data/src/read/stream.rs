@@ -274,7 +274,7 @@ impl ObjectReadStream {
             let buffers = match (key, compressed) {
                 (Some(key), _) => reader.fetch_and_decrypt(chunk_range, &key, &last_form).await,
                 (None, Some((_, chunk))) => Box::pin(chunk.read_range(&reader, &chunk_range, &last_form)).await,
-                (None, None) => reader.fetch_range(&chunk_range, &last_form).await,
+                (None, None) => reader.fetch_stored_range(&chunk_range, &last_form).await,
             };
             buffers.map(|buffers| (buffers, started.elapsed()))
         };
@@ -340,7 +340,7 @@ impl ObjectReadStream {
     }
 
     /// Waits for the first bytes, then converts the read into a response body.
-    pub(crate) async fn into_body(mut self) -> Result<axum::body::Body, ReadError> {
+    pub(crate) async fn prefetch_into_body(mut self) -> Result<axum::body::Body, ReadError> {
         let remaining = self.end - self.position;
         let first = self.next_frame().await?;
         let frames = futures::stream::iter(first.map(Ok)).chain(self.into_stream()).boxed();

@@ -80,7 +80,7 @@ impl ReadAheadWindow {
     pub(super) fn record_read(&mut self, bytes: usize, latency: Duration) {
         let ReadHistory { jitter, waits } = &mut self.history;
         let delay = size_adjusted_delay(bytes, latency);
-        if !jitter.accept_sample(delay) || delay <= MAX_PROMPT_DELAY {
+        if !jitter.record_and_filter_sample(delay) || delay <= MAX_PROMPT_DELAY {
             *waits = 0;
         } else if latency < QUEUEING_LATENCY {
             *waits = (*waits + 1).min(WAITS_BEFORE_GROWTH + MAX_DOUBLINGS);
@@ -133,14 +133,14 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn consume(window: &mut ReadAheadWindow, bytes: usize, rate: usize) {
+    fn simulate_consumer(window: &mut ReadAheadWindow, bytes: usize, rate: usize) {
         let time = Duration::from_secs_f64(CHECKSUM_BLOCK_LEN as f64 / rate as f64);
         (0..bytes / CHECKSUM_BLOCK_LEN).for_each(|_| window.record_consumed(CHECKSUM_BLOCK_LEN, time));
     }
 
     fn measured_window(rate: usize, latency_ms: u64) -> ReadAheadWindow {
         let mut window = ReadAheadWindow::default();
-        consume(&mut window, 16 * MIB, rate);
+        simulate_consumer(&mut window, 16 * MIB, rate);
         (0..16).for_each(|_| window.record_read(MIB, Duration::from_millis(latency_ms)));
         window
     }
@@ -170,14 +170,14 @@ mod tests {
     #[test]
     fn bursts_into_a_socket_buffer_do_not_make_a_consumer_fast() {
         let mut window = ReadAheadWindow::default();
-        consume(&mut window, 6 * MIB, 2000 * MIB);
+        simulate_consumer(&mut window, 6 * MIB, 2000 * MIB);
         assert_eq!(window.consumer_pace(), ConsumerPace::Unknown);
         for _ in 0..20 {
             window.record_consumed(CHECKSUM_BLOCK_LEN, Duration::from_secs(20));
-            consume(&mut window, MIB, 2000 * MIB);
+            simulate_consumer(&mut window, MIB, 2000 * MIB);
             assert!(window.consumer_pace() == ConsumerPace::Slow && sizes_in_kib(&window).1 < 512);
         }
-        consume(&mut window, 16 * MIB, 2000 * MIB);
+        simulate_consumer(&mut window, 16 * MIB, 2000 * MIB);
         assert_eq!(window.consumer_pace(), ConsumerPace::Fast);
     }
 
@@ -186,7 +186,7 @@ mod tests {
         let mut window = measured_window(1000 * MIB, 30);
         window.record_discarded();
         assert_eq!(sizes_in_kib(&window), (64, 0));
-        consume(&mut window, 2 * MIB, 1000 * MIB);
+        simulate_consumer(&mut window, 2 * MIB, 1000 * MIB);
         assert_eq!(sizes_in_kib(&window), (1 << 10, 2 << 10));
     }
 }

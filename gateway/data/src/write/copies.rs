@@ -41,7 +41,7 @@ impl CopyFanOut {
         data: Vec<Bytes>,
     ) -> Self {
         let puts = PiecePuts::new(writer.client.clone());
-        let copy_count = map.copy_count();
+        let copy_count = map.achievable_copy_count();
         let reported_down = VecDeque::new();
         let late_disks = Vec::new();
         Self { writer, id, data, copy_count, map, untried_disks: order.into(), reported_down, late_disks, puts }
@@ -67,7 +67,8 @@ impl CopyFanOut {
             self.start_missing_copies();
             self.start_stand_ins(&quorum);
             if durability == Durability::Fallback
-                && quorum.durability(&self.puts.expected_disks(|disk| self.is_up(disk))) != Durability::Sufficient
+                && quorum.durability(&self.puts.acked_and_expected_disks(|disk| self.is_up(disk)))
+                    != Durability::Sufficient
             {
                 // Overload is no reason to survive fewer failures than the operator chose.
                 return if needs_all && self.puts.was_busy { Err(Code::SlowDown.into()) } else { Ok(()) };
@@ -116,7 +117,7 @@ impl CopyFanOut {
     /// are up, to a disk reported as down, since that report comes from other nodes and may be stale.
     fn start_stand_ins(&mut self, quorum: &WriteQuorum<'_>) {
         loop {
-            let disks = self.puts.expected_disks(|disk| !self.late_disks.contains(&disk));
+            let disks = self.puts.acked_and_expected_disks(|disk| !self.late_disks.contains(&disk));
             let durability = quorum.durability(&disks);
             if durability == Durability::Sufficient {
                 return;

@@ -73,7 +73,7 @@ pub(super) fn assigned_disks(
     form: StorageForm,
 ) -> Vec<DiskId> {
     if form == StorageForm::Copies {
-        return placement_fn(chunk, map).into_iter().take(map.copy_count()).collect();
+        return placement_fn(chunk, map).into_iter().take(map.achievable_copy_count()).collect();
     }
     let slots = map.layout.table(form).into_iter().flat_map(|table| &table.row_of(chunk).slots);
     slots.map(|slot| slot.disk).filter(|disk| map.disk(*disk).is_some_and(DiskEntry::accepts_chunks)).collect()

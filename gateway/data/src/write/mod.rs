@@ -118,7 +118,7 @@ impl WrittenChunk {
         self
     }
 
-    pub(crate) fn touch_target(&self) -> TouchTarget {
+    pub(crate) fn to_touch_target(&self) -> TouchTarget {
         TouchTarget { id: self.id, len: self.stored_len, recorded_pieces: self.stored_pieces.lock().clone() }
     }
 
@@ -208,7 +208,7 @@ impl ChunkSender {
     pub(super) fn require_second_node(&self) -> Result<(), S3Error> {
         if self.client.map().lacks_second_node() {
             let message = "An upload must be stored on two nodes, and too many nodes are out. See `cairn status`.";
-            return Err(S3Error::with(Code::ServiceUnavailable, message));
+            return Err(S3Error::with_message(Code::ServiceUnavailable, message));
         }
         Ok(())
     }
@@ -259,11 +259,11 @@ impl ChunkSender {
         } else {
             let mut full_since = self.space_waiter.inherited_wait_start(upload_started);
             let (assigned_disks, fan_out) = loop {
-                if map.copy_count() == 0 {
+                if map.achievable_copy_count() == 0 {
                     return Err(Code::ServiceUnavailable.into());
                 }
                 let order = (self.placement_fn)(&id, &map);
-                let assigned_disks = order.iter().take(map.copy_count()).copied().collect();
+                let assigned_disks = order.iter().take(map.achievable_copy_count()).copied().collect();
                 let mut fan_out = CopyFanOut::new(self.clone(), map.clone(), order, id, data.clone());
                 match fan_out.write_to_quorum().await {
                     Ok(()) => break (assigned_disks, fan_out),
@@ -348,16 +348,16 @@ impl ChunkSender {
     /// pieces. Assigned disks come from the latest cluster map, so that repair adds any pieces that became necessary
     /// during a long upload. Fails with `ServiceUnavailable` if disk removals or a change of scheme have left a chunk
     /// without a quorum.
-    pub(super) async fn finish_body(
+    pub(super) async fn await_stragglers_and_build_body(
         &self,
         mut chunks: Vec<WrittenChunk>,
         min_wait: Duration,
     ) -> Result<DescribedBody, S3Error> {
         self.wait_for_stragglers(&mut chunks, min_wait).await;
-        self.describe_body(&chunks).await
+        self.verify_chunks_and_build_body(&chunks).await
     }
 
-    async fn describe_body(&self, chunks: &[WrittenChunk]) -> Result<DescribedBody, S3Error> {
+    async fn verify_chunks_and_build_body(&self, chunks: &[WrittenChunk]) -> Result<DescribedBody, S3Error> {
         let map = self.client.map();
         let mut placements = Vec::with_capacity(chunks.len());
         let mut unverified = Vec::new();
@@ -371,7 +371,7 @@ impl ChunkSender {
             }
         }
         if !unverified.is_empty() {
-            let targets: Vec<TouchTarget> = unverified.iter().map(|at| chunks[*at].touch_target()).collect();
+            let targets: Vec<TouchTarget> = unverified.iter().map(|at| chunks[*at].to_touch_target()).collect();
             let verified = Box::pin(self.find_and_touch(map, &targets)).await?;
             unverified.into_iter().zip(verified).for_each(|(at, disks)| placements[at] = disks);
         }

@@ -61,7 +61,7 @@ impl PendingWrite {
 }
 
 impl ChunkSender {
-    /// Like [`Self::finish_body`], but returns at once if the body has one chunk, and its missing pieces are expected
+    /// Like [`Self::await_stragglers_and_build_body`], but returns at once if the body has one chunk, and its missing pieces are expected
     /// soon. A longer body would gain too little.
     pub(crate) async fn finish_body_at_quorum(
         &self,
@@ -72,10 +72,10 @@ impl ChunkSender {
             self.client.level() >= ClusterLevel::V6 && matches!(&chunks[..], [chunk] if is_completing(chunk));
         let wait = if may_overlap { self.straggler_timeout(&chunks) } else { Duration::ZERO };
         if wait.is_zero() {
-            return Ok((self.finish_body(chunks, min_wait).await?, PendingPieces::default()));
+            return Ok((self.await_stragglers_and_build_body(chunks, min_wait).await?, PendingPieces::default()));
         }
         let deadline = Instant::now() + wait.max(min_wait);
-        let mut described = self.describe_body(&chunks).await?;
+        let mut described = self.verify_chunks_and_build_body(&chunks).await?;
         let mut write = None;
         if let (NewBody::Chunks { id, is_pending, .. }, Some(chunk)) = (&mut described.body, chunks.pop()) {
             *is_pending = true;

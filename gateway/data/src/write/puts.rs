@@ -59,7 +59,7 @@ impl PiecePuts {
     }
 
     /// Returns the disks that have fsynced their piece, and the pending ones that `is_expected` selects.
-    pub(super) fn expected_disks(&self, is_expected: impl Fn(DiskId) -> bool) -> Vec<DiskId> {
+    pub(super) fn acked_and_expected_disks(&self, is_expected: impl Fn(DiskId) -> bool) -> Vec<DiskId> {
         let mut disks = self.acknowledged_disks();
         disks.extend(self.pending_disks.iter().filter(|disk| is_expected(**disk)));
         disks
@@ -67,7 +67,7 @@ impl PiecePuts {
 
     /// Starts writing a piece to a disk, with the timeout `put_timeout` for each attempt.
     pub(super) fn start_put(&mut self, disk: DiskId, id: ChunkId, data: Vec<Bytes>, put_timeout: Duration) {
-        let Some(service) = self.client.disk(disk) else { return };
+        let Some(service) = self.client.disk_service(disk) else { return };
         self.pending_disks.push(disk);
         self.calls.push(Box::pin(async move {
             let _timer = PhaseTimer::start_disk_call(disk);

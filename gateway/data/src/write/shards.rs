@@ -28,7 +28,7 @@ impl ParityBuffer for PooledParity {
         while !bytes.is_empty() {
             if let Some(block) = self.blocks.last_mut().filter(|block| !block.is_full()) {
                 bytes = &bytes[block.append(bytes)..];
-            } else if let Some(block) = self.memory.as_mut().and_then(|memory| memory.take_block(false)) {
+            } else if let Some(block) = self.memory.as_mut().and_then(|memory| memory.allocate_block(false)) {
                 self.blocks.push(block);
             } else {
                 // The encoder reports the short payload.
@@ -98,7 +98,9 @@ impl ChunkSender {
             if quorum.durability(&acknowledged) == Durability::Sufficient {
                 return Some(puts);
             }
-            if quorum.durability(&puts.expected_disks(|disk| self.client.is_up(disk))) != Durability::Sufficient {
+            if quorum.durability(&puts.acked_and_expected_disks(|disk| self.client.is_up(disk)))
+                != Durability::Sufficient
+            {
                 self.full_disks.lock().extend(&puts.full_disks);
                 return None;
             }

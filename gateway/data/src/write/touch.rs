@@ -52,7 +52,11 @@ impl TouchTarget {
     fn likely_pieces(&self, map: &ClusterMap) -> Vec<PieceOnDisk> {
         let mut pieces = self.recorded_pieces.clone();
         for form in self.possible_forms(map) {
-            let holders = map.layout.table(form).into_iter().flat_map(|table| table.row_of(&self.id).holders());
+            let holders = map
+                .layout
+                .table(form)
+                .into_iter()
+                .flat_map(|table| table.row_of(&self.id).assigned_and_leaving_disks());
             pieces.extend(holders.filter_map(|(disk, position)| Some((disk, self.id.piece_id(form, position)?))));
         }
         pieces
@@ -121,7 +125,7 @@ impl ChunkSender {
     /// at commit still counts from when they were written.
     pub(crate) fn spawn_touch<'a>(&self, chunks: impl Iterator<Item = &'a WrittenChunk>) -> JoinHandle<()> {
         let writer: _ = self.clone();
-        let chunks: Vec<TouchTarget> = chunks.map(WrittenChunk::touch_target).collect();
+        let chunks: Vec<TouchTarget> = chunks.map(WrittenChunk::to_touch_target).collect();
         tokio::spawn(async move { writer.touch_likely_pieces(&chunks).await })
     }
 
@@ -134,14 +138,14 @@ impl ChunkSender {
 
     /// Touches a body's chunks, and updates their disks, age and round; see `DataPath::retouch_chunks`.
     pub(crate) async fn retouch_chunks(&self, group: GroupId, body: &mut NewBody) -> Result<AgeTimer, S3Error> {
-        let targets = self.touch_targets(group, body);
+        let targets = self.build_touch_targets(group, body);
         let NewBody::Chunks { disks, acknowledged, homes: assigned, oldest_touch_age_ms, round, is_pending, .. } = body
         else {
             return Ok(AgeTimer::start());
         };
         metrics::counter!("cairn_gc_retouches_total").increment(1);
         // Both must be read before the touches.
-        let current_round = self.gc_rounds.fetch_state(group, Vec::new()).await?.rounds.current;
+        let current_round = self.gc_rounds.fetch_and_cache_state(group, Vec::new()).await?.rounds.current;
         let age_timer = AgeTimer::start();
         let masks = encode_disk_masks(&self.find_and_touch(self.client.map(), &targets).await?);
         *disks = masks.disks;
@@ -153,7 +157,7 @@ impl ChunkSender {
         Ok(age_timer)
     }
 
-    pub(crate) fn touch_targets(&self, group: GroupId, body: &NewBody) -> Vec<TouchTarget> {
+    pub(crate) fn build_touch_targets(&self, group: GroupId, body: &NewBody) -> Vec<TouchTarget> {
         let NewBody::Chunks { chunks, disks, acknowledged, .. } = body else { return Vec::new() };
         let map = self.client.map();
         let mut targets = Vec::with_capacity(chunks.len());
@@ -257,7 +261,7 @@ impl ChunkSender {
     /// Touches pieces on one disk, and returns for each whether the disk has it. The list ends early if a call fails.
     async fn touch_on_disk(&self, disk: DiskId, pieces: &[(usize, ChunkId)]) -> Vec<bool> {
         let mut present = Vec::with_capacity(pieces.len());
-        let Some(service) = self.client.disk(disk) else { return present };
+        let Some(service) = self.client.disk_service(disk) else { return present };
         let touch_timeout =
             if self.client.is_up(disk) { self.disk_timeout } else { self.disk_timeout.min(DOWN_DISK_TIMEOUT) };
         for batch in pieces.chunks(MAX_TOUCH_BATCH) {

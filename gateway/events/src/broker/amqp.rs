@@ -102,7 +102,7 @@ impl BrokerConnection for AmqpPublisher {
 struct ConfirmHandler(mpsc::Sender<Result<()>>);
 
 impl ConfirmHandler {
-    fn fail(&self, problem: String) {
+    fn send_failure(&self, problem: String) {
         let _ = self.0.try_send(Err(problem.into()));
     }
 }
@@ -116,15 +116,15 @@ impl ChannelCallback for ConfirmHandler {
     }
 
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        self.fail("the broker rejected the message".to_owned());
+        self.send_failure("the broker rejected the message".to_owned());
     }
 
     async fn publish_return(&mut self, _: &Channel, returned: Return, _: BasicProperties, _: Vec<u8>) {
-        self.fail(format!("the broker returned the message: {returned}"));
+        self.send_failure(format!("the broker returned the message: {returned}"));
     }
 
     async fn close(&mut self, _: &Channel, close: CloseChannel) -> AmqpResult<()> {
-        self.fail(format!("the broker closed the channel: {close}"));
+        self.send_failure(format!("the broker closed the channel: {close}"));
         Ok(())
     }
 

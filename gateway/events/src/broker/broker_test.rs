@@ -70,7 +70,9 @@ async fn connections_are_lazy_bounded_and_replaced_after_any_failure() {
     let broker = Broker { protocol: Box::new(script.clone()), ..parse_broker("redis://:s3cret@host?key=k").unwrap() };
     let send = async |key: &str| {
         let _permit = broker.acquire_permit().await;
-        broker.send(&BucketEvent { key: key.to_owned(), ..sample_event(EventKind::Put, 1, 0) }.into()).await
+        broker
+            .publish_with_timeout(&BucketEvent { key: key.to_owned(), ..sample_event(EventKind::Put, 1, 0) }.into())
+            .await
     };
     assert_eq!(take_connect_count(), 0);
     assert!(join_all((0..100).map(|_| send("good"))).await.iter().all(|result| result.is_ok()));
@@ -97,7 +99,7 @@ async fn a_connection_is_kept_when_another_cannot_be_made() {
     let broker = Broker { protocol: Box::new(UnreachableProtocol), ..parse_broker("redis://host?key=k").unwrap() };
     broker.idle_connections.lock().push((Instant::now(), Box::new(ScriptedProtocol::default())));
     let event = EventNotification::from(sample_event(EventKind::Put, 1, 0));
-    let (one, other) = tokio::join!(broker.send(&event), broker.send(&event));
+    let (one, other) = tokio::join!(broker.publish_with_timeout(&event), broker.publish_with_timeout(&event));
     assert_ne!(one.is_ok(), other.is_ok());
-    broker.send(&event).await.unwrap();
+    broker.publish_with_timeout(&event).await.unwrap();
 }

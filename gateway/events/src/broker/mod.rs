@@ -122,9 +122,9 @@ impl Broker {
     ///
     /// # Errors
     /// The event was not acknowledged within [`RESPONSE_TIMEOUT`]. The message never contains the password.
-    pub(super) async fn send(&self, event: &EventNotification) -> std::result::Result<(), CallFailure> {
+    pub(super) async fn publish_with_timeout(&self, event: &EventNotification) -> std::result::Result<(), CallFailure> {
         let mut is_connecting = false;
-        let publish = AssertUnwindSafe(self.publish(event, &mut is_connecting)).catch_unwind();
+        let publish = AssertUnwindSafe(self.publish_reconnecting(event, &mut is_connecting)).catch_unwind();
         let mut kind = CallFailureKind::Temporary;
         let outcome = timeout(RESPONSE_TIMEOUT, publish).await;
         let problem = match outcome {
@@ -147,7 +147,7 @@ impl Broker {
         Err(CallFailure::new(kind, problem))
     }
 
-    async fn publish(&self, event: &EventNotification, is_connecting: &mut bool) -> Result<()> {
+    async fn publish_reconnecting(&self, event: &EventNotification, is_connecting: &mut bool) -> Result<()> {
         let idle =
             self.idle_connections.lock().pop().filter(|(created_at, _)| created_at.elapsed() < MAX_CONNECTION_AGE);
         // The server may have closed an idle connection long ago, so only a failure on a new connection counts.

@@ -56,7 +56,7 @@ impl BrokerProtocol for PostgresTable {
         };
         let _driver = AbortOnDropHandle::new(tokio::spawn(driver.map(drop)));
         let writer = PostgresWriter { table: self.clone(), client, _driver };
-        writer.create_table().await?;
+        writer.create_table_if_missing().await?;
         Ok(Box::new(writer))
     }
 
@@ -78,7 +78,7 @@ struct PostgresWriter {
 }
 
 impl PostgresWriter {
-    async fn create_table(&self) -> Result<()> {
+    async fn create_table_if_missing(&self) -> Result<()> {
         let name = &self.table.name;
         let exists = async || self.execute_in_transaction("SELECT 1 WHERE to_regclass($1) IS NOT NULL", &[name]).await;
         // Check for the table first, because even CREATE TABLE IF NOT EXISTS needs the right to create tables.

@@ -41,7 +41,7 @@ pub(super) fn extract_login_names<'v>(
 }
 
 /// Replaces `%s` with `name` and `%d` with `dn`, both escaped. A `%s` or `%d` inside `name` or `dn` is not replaced.
-pub(super) fn fill_placeholders(filter: &str, name: &str, dn: &str) -> String {
+pub(super) fn fill_placeholders_escaped(filter: &str, name: &str, dn: &str) -> String {
     let parts: Vec<_> = filter.split("%s").map(|part| part.replace("%d", &ldap_escape(dn))).collect();
     parts.join(&ldap_escape(name))
 }
@@ -62,6 +62,6 @@ mod tests {
 
     #[test]
     fn placeholders_and_wildcards_in_a_name_are_not_expanded() {
-        assert_eq!(fill_placeholders("(|(a=%s)(b=%d))", "%d*", "cn=%s"), r"(|(a=%d\2a)(b=cn=%s))");
+        assert_eq!(fill_placeholders_escaped("(|(a=%s)(b=%d))", "%d*", "cn=%s"), r"(|(a=%d\2a)(b=cn=%s))");
     }
 }

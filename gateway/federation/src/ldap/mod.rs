@@ -12,7 +12,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, SearchEntry};
 use zeroize::Zeroizing;
 
-use self::filter::{extract_login_names, fill_placeholders, parse_name_rules};
+use self::filter::{extract_login_names, fill_placeholders_escaped, parse_name_rules};
 use self::search::{IncompleteReason, MAX_SEARCH_ENTRIES, SearchOutcome, search_subtree, search_with_paging};
 
 /// Timeout for all directory requests of one login together.
@@ -144,7 +144,7 @@ impl LdapDirectory {
         let groups = complete_group_names(groups).map_err(|problem| {
             tracing::warn!(dn = user_entry.dn, problem, "refused an LDAP login: the user's groups are not all known");
             let problem = format!("The groups of {} are not all known. {problem}", user_entry.dn);
-            LdapLoginError::Refused(S3Error::with(Code::AccessDenied, problem))
+            LdapLoginError::Refused(S3Error::with_message(Code::AccessDenied, problem))
         })?;
         let normalize = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
         let login = extract_login_names(
@@ -164,8 +164,13 @@ impl LdapDirectory {
         name: &str,
         attributes: &[&str],
     ) -> Result<Vec<SearchEntry>, LdapLoginError> {
-        let outcome =
-            search_subtree(ldap, &self.user_base, &fill_placeholders(&self.user_filter, name, "%d"), attributes).await;
+        let outcome = search_subtree(
+            ldap,
+            &self.user_base,
+            &fill_placeholders_escaped(&self.user_filter, name, "%d"),
+            attributes,
+        )
+        .await;
         const STEP: &str = "search for the user";
         match outcome.map_err(directory_error_at(STEP))? {
             SearchOutcome {
@@ -194,7 +199,7 @@ impl LdapDirectory {
                 "The login name {name:?} of {dn} also finds another entry of the directory, so the user's groups are \
                  ambiguous. Have the directory's administrator make that name unique."
             );
-            return Err(LdapLoginError::Refused(S3Error::with(Code::AccessDenied, problem)));
+            return Err(LdapLoginError::Refused(S3Error::with_message(Code::AccessDenied, problem)));
         }
         Ok(finds_user)
     }
@@ -210,7 +215,7 @@ impl LdapDirectory {
         typed_name: &str,
     ) -> Result<String, LdapLoginError> {
         if !self.group_filter.contains("%s") {
-            return Ok(fill_placeholders(&self.group_filter, "", &user_entry.dn));
+            return Ok(fill_placeholders_escaped(&self.group_filter, "", &user_entry.dn));
         }
         let name_error = |problem: &str| LdapLoginError::Directory {
             step: "read the user's name",
@@ -226,7 +231,7 @@ impl LdapDirectory {
         let mut filters = String::new();
         for name in names {
             if name == typed_name || self.name_identifies_user(ldap, name, &user_entry.dn).await? {
-                let filter = fill_placeholders(self.group_filter.trim(), name, &user_entry.dn);
+                let filter = fill_placeholders_escaped(self.group_filter.trim(), name, &user_entry.dn);
                 filters += &if filter.starts_with('(') { filter } else { format!("({filter})") };
             }
         }

@@ -55,10 +55,13 @@ impl JwtHeader {
     /// # Errors
     /// `InvalidIdentityToken`: the token is malformed, or its algorithm is not accepted.
     pub fn from_token(token: &str) -> Result<Self, S3Error> {
-        let header: Self = token.split('.').next().and_then(decode_json).ok_or(Code::InvalidIdentityToken)?;
+        let header: Self = token.split('.').next().and_then(decode_base64_json).ok_or(Code::InvalidIdentityToken)?;
         let is_supported = header.common_algorithm().is_some() || header.alg == "ES512" && header.crit.is_none();
         if !is_supported {
-            return Err(S3Error::with(Code::InvalidIdentityToken, "The token's signature algorithm is not supported."));
+            return Err(S3Error::with_message(
+                Code::InvalidIdentityToken,
+                "The token's signature algorithm is not supported.",
+            ));
         }
         Ok(header)
     }
@@ -120,7 +123,7 @@ impl VerificationKey {
                 let (message, signature) = token.rsplit_once('.')?;
                 let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
                 UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point).verify(message.as_bytes(), &signature).ok()?;
-                decode_json(message.split_once('.')?.1)
+                decode_base64_json(message.split_once('.')?.1)
             }
         }
     }
@@ -145,6 +148,6 @@ pub(super) fn check_claims(claims: &TokenClaims, issuer: &str, now: f64) -> Resu
     }
 }
 
-fn decode_json<T: DeserializeOwned>(part: &str) -> Option<T> {
+fn decode_base64_json<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }

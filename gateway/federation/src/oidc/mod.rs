@@ -46,7 +46,7 @@ pub struct OidcSettings {
 impl OidcSettings {
     /// Returns the provider's issuer URL without its scheme, which is how IAM names a provider in ARNs and condition
     /// keys.
-    pub fn provider_name(&self) -> &str {
+    pub fn issuer_without_scheme(&self) -> &str {
         let issuer = self.issuer.split_once("://").map_or(self.issuer.as_str(), |(_, rest)| rest);
         issuer.trim_end_matches('/')
     }
@@ -179,11 +179,11 @@ impl OidcClient {
     /// Returns the authorization and token endpoints. The error is meant for the log. Anyone can start a login, so both
     /// success and failure are cached for [`MIN_FETCH_INTERVAL`].
     #[inline(never)]
-    pub fn login_endpoints(&self) -> BoxFuture<'_, Result<(String, String), String>> {
-        Box::pin(self.login_endpoints_unboxed())
+    pub fn discover_login_endpoints(&self) -> BoxFuture<'_, Result<(String, String), String>> {
+        Box::pin(self.discover_endpoints_unboxed())
     }
 
-    async fn login_endpoints_unboxed(&self) -> Result<(String, String), String> {
+    async fn discover_endpoints_unboxed(&self) -> Result<(String, String), String> {
         let mut cache = self.cached_endpoints.clone().lock_owned().await;
         if let Some(cached) = cache.as_ref().filter(|cached| cached.fetched_at.elapsed() < MIN_FETCH_INTERVAL) {
             return cached.endpoints.clone();
@@ -254,7 +254,7 @@ pub fn claim_strings<'a>(claims: &'a TokenClaims, name: &str) -> impl Iterator<I
 }
 
 fn invalid_token_error(problem: &str) -> S3Error {
-    S3Error::with(Code::InvalidIdentityToken, problem)
+    S3Error::with_message(Code::InvalidIdentityToken, problem)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gate::{BucketAccess, history};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::GatewayRequest;
-use cairn_gateway_protocol::error::{S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{S3Error, log_unexpected_rejection};
 use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
 use cairn_storage_api::meta::record::{BucketSetting, VersionSelector};
 use cairn_storage_api::meta::{Command, commands};
@@ -26,14 +26,21 @@ pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<Ab
         };
         Box::pin(access.update_bucket_setting(BucketSetting::Fork, mark_aborted)).await?;
         let state = ForkState::from_bucket(&fork_bucket)?;
-        snapshots::delete_pin(gateway, access.pass(), fork_bucket.entry.group, state.source, &state.pin).await;
+        snapshots::delete_pin_best_effort(
+            gateway,
+            access.authorized_pass(),
+            fork_bucket.entry.group,
+            state.source,
+            &state.pin,
+        )
+        .await;
         if !Box::pin(delete_fork_objects(&access)).await? {
             return Ok(AbortForkStep { done: false });
         }
         let deletion = Box::pin(access.submit_command(|bucket| Command::SealBucket { bucket })).await?.1;
         deletion.map_err(history_rejection_to_s3)?;
     }
-    gateway.free_bucket_name(access.pass(), &fork_bucket.entry).await?;
+    gateway.free_bucket_name(access.authorized_pass(), &fork_bucket.entry).await?;
     Ok(AbortForkStep { done: true })
 }
 
@@ -55,7 +62,7 @@ async fn delete_fork_objects(access: &BucketAccess) -> Result<bool, S3Error> {
             commands::DeleteVersions { bucket, owner: access.bucket_owner(), targets, bypass: false }
         };
         let results = access.submit_command(delete).await?.1.map_err(history_rejection_to_s3)?;
-        results.into_iter().try_for_each(|result| result.map(drop)).map_err(unexpected_rejection)?;
+        results.into_iter().try_for_each(|result| result.map(drop)).map_err(log_unexpected_rejection)?;
     }
     Ok(false)
 }

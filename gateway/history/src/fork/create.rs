@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_gateway_core::gate::{AuthorizedPass, BucketAccess};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_gateway_sse::inherit_bucket_keys;
 use cairn_storage_api::meta::history::{HistoryCommand, HistoryPoint};
 use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
@@ -30,14 +30,14 @@ pub async fn ensure_fork_bucket(
             Some(entry) if entry.owner != source.caller().owner => return Err(Code::BucketAlreadyExists.into()),
             // Only the first attempt cancels an interrupted creation, so that two requests cannot livelock.
             Some(entry) if entry.state == DirectoryState::Creating && attempt == 0 => {
-                cancel_reservation(gateway, pass, &entry).await?;
+                give_up_reserved_bucket(gateway, pass, &entry).await?;
             }
             Some(entry) if entry.state == DirectoryState::Creating => break,
             Some(entry) => match load_fork_setting(gateway, pass, &entry).await? {
                 Some(Some(_)) => return Ok(()),
                 Some(None) => {
                     let message = format!("You already own a bucket named {name}. A fork needs a new name.");
-                    return Err(S3Error::with(Code::BucketAlreadyOwnedByYou, message));
+                    return Err(S3Error::with_message(Code::BucketAlreadyOwnedByYou, message));
                 }
                 // An interrupted delete has left the name behind.
                 None => gateway.free_bucket_name(pass, &entry).await?,
@@ -55,7 +55,7 @@ async fn try_create_fork(
     point: &HistoryPoint,
 ) -> Result<(), S3Error> {
     let gateway = source.gateway();
-    let pin = snapshots::pin_point(source, "fork", point).await?;
+    let pin = snapshots::create_pin_snapshot(source, "fork", point).await?;
     let source_entry = source.loaded_bucket().entry.clone();
     let state = ForkState { source: source_entry.id, at: point.clone(), pin, after: None, is_aborted: false };
     let prepared = reserve_and_create(source, pass, name, &state).await;
@@ -68,7 +68,7 @@ async fn try_create_fork(
         }
         begin_bucket_deletion(gateway, pass, entry).await;
     }
-    snapshots::delete_pin(gateway, pass, source_entry.group, source_entry.id, &state.pin).await;
+    snapshots::delete_pin_best_effort(gateway, pass, source_entry.group, source_entry.id, &state.pin).await;
     prepared.map(drop)
 }
 
@@ -90,13 +90,13 @@ async fn reserve_and_create(
         Ok(entry) => entry,
         Err(Rejection::BucketTaken(_)) => return Ok(None),
         Err(Rejection::NoSuchUser) => return Err(Code::AccessDenied.into()),
-        Err(rejection) => return Err(unexpected_rejection(rejection)),
+        Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     };
     match create_in_group(source, pass, &entry, state).await {
         Ok(is_created) => Ok(is_created.then_some(entry)),
         Err(error) => {
             // If this fails too, the next request for the name cancels the reservation.
-            drop(cancel_reservation(gateway, pass, &entry).await);
+            drop(give_up_reserved_bucket(gateway, pass, &entry).await);
             Err(error)
         }
     }
@@ -119,7 +119,7 @@ async fn create_in_group(
         .as_ref()
         .map(|keys| inherit_bucket_keys(keyring, source_bucket.entry.id, keys, keyring, entry.id));
     let settings = [
-        (BucketSetting::OwnershipControls, gateway.settings().object_ownership.encode()),
+        (BucketSetting::OwnershipControls, gateway.settings().object_ownership.encode_unless_default()),
         (BucketSetting::Encryption, source_bucket.encryption.as_ref().map(|default| default.encode()).transpose()?),
         (BucketSetting::Keys, keys.transpose()?),
         (BucketSetting::Fork, Some(encoded_state.clone())),
@@ -156,13 +156,17 @@ async fn load_fork_setting(
 }
 
 /// Cancels the reservation of a name, unless the bucket has become active.
-async fn cancel_reservation(gateway: &Gateway, pass: AuthorizedPass, entry: &DirectoryEntry) -> Result<(), S3Error> {
+async fn give_up_reserved_bucket(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    entry: &DirectoryEntry,
+) -> Result<(), S3Error> {
     let command = RootCommand::GiveUpBucket { name: entry.name.clone(), bucket: entry.id };
     if gateway.submit_to_root(pass, command).await?.is_ok() {
         if let Some(state) =
             load_fork_setting(gateway, pass, entry).await?.flatten().and_then(|value| ForkState::decode(&value))
         {
-            snapshots::delete_pin(gateway, pass, entry.group, state.source, &state.pin).await;
+            snapshots::delete_pin_best_effort(gateway, pass, entry.group, state.source, &state.pin).await;
         }
         begin_bucket_deletion(gateway, pass, entry).await;
     }

@@ -48,7 +48,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
     request.trail.record_subject(AuditSubject::Bucket, &name);
     let point = input::parse_point_parameter(&request, "at", point.as_deref().unwrap_or("now"))?;
     if !bucket_name::is_valid(&name) {
-        return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
+        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
     }
     let source = history::authorize_history_action(
         gateway,
@@ -67,7 +67,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
             "The bucket {name} is an unfinished fork of another bucket or moment. Resume it with the command that \
              started it, or delete it with `cairn fork --abort {name}`."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, message));
+        return Err(S3Error::with_message(Code::InvalidBucketState, message));
     }
     let trail = &request.trail;
     let failures = Vec::new();
@@ -75,7 +75,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
         ForkJob { source: &source, target: &target, trail, state, copied_keys: 0, copied_bytes: 0, failures };
     check_not_aborted(&target.loaded_bucket())?;
     let done = Box::pin(fork.copy_pages()).await.map_err(|error| match error.code {
-        Code::NoSuchSnapshot => S3Error::with(
+        Code::NoSuchSnapshot => S3Error::with_message(
             Code::InvalidBucketState,
             format!(
                 "The snapshot from which {name} is filled has expired or was deleted. Delete the fork with `cairn fork \
@@ -84,9 +84,9 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
         ),
         _ => error,
     })?;
-    Box::pin(fork.save_progress(done)).await?;
+    Box::pin(fork.save_progress_or_finish(done)).await?;
     if done {
-        snapshots::delete_pin(gateway, pass, source_entry.group, source_entry.id, &fork.state.pin).await;
+        snapshots::delete_pin_best_effort(gateway, pass, source_entry.group, source_entry.id, &fork.state.pin).await;
     }
     Ok(ForkStep { bucket: name, copied: fork.copied_keys, bytes: fork.copied_bytes, failures: fork.failures, done })
 }
@@ -167,7 +167,7 @@ impl ForkJob<'_> {
     }
 
     /// Stores the progress, or opens the bucket if `is_done`.
-    async fn save_progress(&self, is_done: bool) -> Result<(), S3Error> {
+    async fn save_progress_or_finish(&self, is_done: bool) -> Result<(), S3Error> {
         if is_done {
             let result =
                 submit_history_command(self.target, |bucket| HistoryCommand::SetWindow { bucket, window_ms: None })
@@ -190,7 +190,7 @@ fn check_not_aborted(fork_bucket: &Bucket) -> Result<ForkState, S3Error> {
     let name = &fork_bucket.entry.name;
     if state.is_aborted {
         let message = format!("The fork {name} is being deleted. Finish that with `cairn fork --abort {name}`.");
-        return Err(S3Error::with(Code::InvalidBucketState, message));
+        return Err(S3Error::with_message(Code::InvalidBucketState, message));
     }
     Ok(state)
 }

@@ -35,10 +35,13 @@ impl ForkState {
         let value = bucket.fork.as_deref().unwrap_or_default();
         Self::decode(value).ok_or_else(|| match value.first() {
             Some(&RESTORING_FROM_BACKUP) => history::unfinished_fork_error(name, value),
-            Some(_) => {
-                S3Error::with(Code::InvalidBucketState, format!("The progress of the fork {name} is unreadable."))
+            Some(_) => S3Error::with_message(
+                Code::InvalidBucketState,
+                format!("The progress of the fork {name} is unreadable."),
+            ),
+            None => {
+                S3Error::with_message(Code::InvalidBucketState, format!("The bucket {name} is not an unfinished fork."))
             }
-            None => S3Error::with(Code::InvalidBucketState, format!("The bucket {name} is not an unfinished fork.")),
         })
     }
 

@@ -35,7 +35,7 @@ pub(super) fn get_account_summary(
         ("AttachedPoliciesPerRoleQuota", MAX_ATTACHED_POLICIES as u64),
         ("VersionsPerPolicyQuota", MAX_POLICY_VERSIONS as u64),
     ] {
-        document.open("entry").text("key", key).display("value", value).close();
+        document.open("entry").text_element("key", key).display_element("value", value).close();
     }
     document.close();
     Ok(None)
@@ -46,6 +46,6 @@ pub(super) fn list_virtual_mfa_devices(
     _: &IamCallInput<'_>,
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
-    document.open("VirtualMFADevices").close().text("IsTruncated", "false");
+    document.open("VirtualMFADevices").close().text_element("IsTruncated", "false");
     Ok(None)
 }

@@ -11,9 +11,9 @@ use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::{AuthorizedEntity, NewEntity};
 use cairn_storage_api::meta::record::{EntityDetails, IamEntityKind, MAX_ENTITY_TAGS, MAX_TAG_KEY_LEN};
 
-use super::input::{ActionTarget, IamCallInput, name_parameter};
+use super::input::{ActionTarget, IamCallInput, name_field_for};
 use super::{lookup, render};
-use crate::form::{read_tags, validation_error};
+use crate::form::{parse_tags_param, validation_error};
 use crate::identities::{rename_command, validate_entity_name, validate_entity_path};
 
 /// The longest description, in characters.
@@ -31,7 +31,7 @@ pub(super) fn additional_permission(
     input: &IamCallInput<'_>,
     action: &str,
 ) -> Result<Option<RequiredPermission>, S3Error> {
-    if matches!(input.target, ActionTarget::New(_)) && !input.list_param("Tags.member.").is_empty() {
+    if matches!(input.target, ActionTarget::New(_)) && !input.param_values_with_prefix("Tags.member.").is_empty() {
         return Ok(Some(RequiredPermission {
             action: action.replace(":Create", ":Tag"),
             resource: input.resource_arn()?,
@@ -51,8 +51,8 @@ pub(super) fn additional_permission(
 
 /// Returns the condition keys for the tags in the request and the tags on its target.
 pub(super) fn tag_condition_facts(input: &IamCallInput<'_>) -> Result<ConditionFacts, S3Error> {
-    let mut facts = abac::request_tag_facts(&read_tags(input.params, IamEntityKind::Policy)?);
-    let removed = input.list_param("TagKeys.member.");
+    let mut facts = abac::request_tag_facts(&parse_tags_param(input.params, IamEntityKind::Policy)?);
+    let removed = input.param_values_with_prefix("TagKeys.member.");
     if removed.len() > MAX_ENTITY_TAGS || removed.iter().any(|key| key.chars().count() > MAX_TAG_KEY_LEN) {
         return Err(validation_error("TagKeys can have at most 50 keys of up to 128 characters."));
     }
@@ -69,7 +69,7 @@ pub(super) fn authorized_entity(input: &IamCallInput<'_>) -> Option<Box<Authoriz
     let (entity, name) = authorization_subject(input)?;
     let EntityDetails { path, tags, .. } = input.entity_details(entity, name);
     let tags = abac::uses_entity_tags(input.caller.rights()).then(|| tags.clone());
-    let user = input.find_user(name).ok().filter(|_| entity == IamEntityKind::User).map(|user| user.id);
+    let user = input.require_non_root_user(name).ok().filter(|_| entity == IamEntityKind::User).map(|user| user.id);
     Some(Box::new(AuthorizedEntity { entity, name: name.to_owned(), path: path.to_string(), tags, user }))
 }
 
@@ -81,7 +81,7 @@ fn authorization_subject<'a>(input: &IamCallInput<'a>) -> Option<(IamEntityKind,
             return target_entity(input).ok();
         }
         ActionTarget::User => input.user_or_caller().ok()?,
-        ActionTarget::PolicySource => input.find_user(input.source_user_and_arn().ok()?.0).ok()?,
+        ActionTarget::PolicySource => input.require_non_root_user(input.source_user_and_arn().ok()?.0).ok()?,
     };
     (!user.root).then_some((IamEntityKind::User, user.name.as_str()))
 }
@@ -96,13 +96,13 @@ pub(super) fn create_entity_command(
         return Err(already_exists_error(entity, stored_name));
     }
     let path = input.path_param()?;
-    let tags = read_tags(input.params, entity)?;
+    let tags = parse_tags_param(input.params, entity)?;
     let details = EntityDetails { path: path.clone().into(), tags: tags.clone(), ..EntityDetails::NONE };
     Ok((RootCommand::Create { new, path, tags }, details))
 }
 
 /// Handles `UpdateUser` and `UpdateGroup`, which change the name or the path.
-pub(super) fn rename_entity(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn rename_entity_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let (entity, name) = target_entity(input)?;
     match requested_new_name(input).and_then(|new_name| input.stored_name(entity, new_name)) {
         Some(stored_name) if stored_name != name => Err(already_exists_error(entity, stored_name)),
@@ -111,15 +111,15 @@ pub(super) fn rename_entity(input: &IamCallInput<'_>) -> Result<RootCommand, S3E
 }
 
 /// Handles `TagUser`, `UntagUser`, and their equivalents for roles, policies and providers.
-pub(super) fn update_tags(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn update_tags_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let (entity, name) = target_entity(input)?;
     if entity == IamEntityKind::Policy {
         lookup::modifiable_policy_name(input)?;
     } else if entity == IamEntityKind::Provider {
-        lookup::modifiable_provider(input)?;
+        lookup::require_modifiable_provider(input)?;
     }
-    let remove = input.list_param("TagKeys.member.").into_iter().map(str::to_owned).collect();
-    let set = read_tags(input.params, entity)?;
+    let remove = input.param_values_with_prefix("TagKeys.member.").into_iter().map(str::to_owned).collect();
+    let set = parse_tags_param(input.params, entity)?;
     let remains = |key: &&String| !set.iter().any(|(new, _)| entity.is_same_tag_key(key, new));
     let remaining_keys = input.entity_details(entity, name).tags.iter().map(|(key, _)| key).filter(remains);
     if !set.is_empty() {
@@ -132,7 +132,10 @@ pub(super) fn update_tags(input: &IamCallInput<'_>) -> Result<RootCommand, S3Err
 }
 
 /// Handles `ListUserTags` and its equivalents for roles, policies and providers.
-pub(super) fn list_tags(input: &IamCallInput<'_>, document: &mut XmlDocument) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn write_tag_page(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     let (entity, name) = target_entity(input)?;
     input.write_page(document, "Tags", &input.entity_details(entity, name).tags, |(key, _)| key, render::write_tag)?;
     Ok(None)
@@ -165,5 +168,5 @@ fn requested_new_name<'a>(input: &IamCallInput<'a>) -> Option<&'a str> {
 }
 
 fn already_exists_error(entity: IamEntityKind, name: &str) -> S3Error {
-    S3Error::with(Code::EntityAlreadyExists, format!("The {} {name} already exists.", name_parameter(entity)))
+    S3Error::with_message(Code::EntityAlreadyExists, format!("The {} {name} already exists.", name_field_for(entity)))
 }

@@ -77,7 +77,7 @@ impl AuthorizedAdminCall<'_> {
         let root = self.table.users.iter().find(|user| user.root).map(|user| user.name.as_str());
         for &EquivalentIamAction { action, entity, name, new_name, new_path } in iam_actions {
             if entity == IamEntityKind::User && Some(name) == root {
-                return Err(S3Error::with(
+                return Err(S3Error::with_message(
                     Code::AccessDenied,
                     "Only root can see or change the root user and its keys.",
                 ));

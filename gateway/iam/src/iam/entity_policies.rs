@@ -53,30 +53,35 @@ fn find_policy_holder<'a>(input: &IamCallInput<'a>) -> Result<PolicyHolder<'a>, 
 impl<'a> PolicyHolder<'a> {
     /// Returns the name and text of the inline policy that `PolicyName` names.
     fn find_inline_policy(&self, input: &IamCallInput<'a>) -> Result<(&'a str, &'a str), S3Error> {
-        let name = input.name_param("PolicyName")?;
+        let name = input.required_name_param("PolicyName")?;
         let policy = self.inline.iter().find(|(policy_name, _)| policy_name == name);
         policy.map(|(name, text)| (name.as_str(), text.as_str())).ok_or_else(|| no_such_entity("policy", name))
     }
 }
 
 /// Handles `AttachUserPolicy`, `AttachGroupPolicy` and `AttachRolePolicy`.
-pub(super) fn attach_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    Ok(attach_command(input, find_policy_holder(input)?.holder, lookup::requested_policy(input)?.name, true))
+pub(super) fn attach_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+    Ok(attach_or_detach_command(input, find_policy_holder(input)?.holder, lookup::requested_policy(input)?.name, true))
 }
 
 /// Handles `DetachUserPolicy`, `DetachGroupPolicy` and `DetachRolePolicy`.
-pub(super) fn detach_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn detach_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let entity = find_policy_holder(input)?;
     let (name, arn) = input.policy_name_and_arn()?;
     match input.entity_arn(IamEntityKind::Policy, name) == arn
         && entity.attached.iter().any(|attached| attached == name)
     {
-        true => Ok(attach_command(input, entity.holder, name, false)),
+        true => Ok(attach_or_detach_command(input, entity.holder, name, false)),
         false => Err(no_such_policy(arn)),
     }
 }
 
-fn attach_command(input: &IamCallInput<'_>, holder: PolicyHolderName, policy: &str, attached: bool) -> RootCommand {
+fn attach_or_detach_command(
+    input: &IamCallInput<'_>,
+    holder: PolicyHolderName,
+    policy: &str,
+    attached: bool,
+) -> RootCommand {
     RootCommand::Attach {
         holder,
         policy: policy.to_owned(),
@@ -94,7 +99,9 @@ pub(super) fn list_attached_policies(
     let names: Vec<_> =
         entity.attached.iter().filter(|name| input.matches_path_prefix(IamEntityKind::Policy, name)).cloned().collect();
     input.write_page(document, "AttachedPolicies", &names, String::as_str, |document, name| {
-        document.text("PolicyName", name).text("PolicyArn", &input.entity_arn(IamEntityKind::Policy, name));
+        document
+            .text_element("PolicyName", name)
+            .text_element("PolicyArn", &input.entity_arn(IamEntityKind::Policy, name));
     })?;
     Ok(None)
 }
@@ -102,7 +109,7 @@ pub(super) fn list_attached_policies(
 /// Handles `PutUserPolicy`, `PutGroupPolicy` and `PutRolePolicy`, which set an inline policy.
 pub(super) fn put_inline_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let holder = find_policy_holder(input)?.holder;
-    let name = validate_entity_name(input.name_param("PolicyName")?)?;
+    let name = validate_entity_name(input.required_name_param("PolicyName")?)?;
     Ok(RootCommand::SetInline { holder, name, text: Some(policies::parse_policy_document(input)?) })
 }
 
@@ -113,7 +120,7 @@ pub(super) fn get_inline_policy(
 ) -> Result<Option<RootCommand>, S3Error> {
     let entity = find_policy_holder(input)?;
     let (name, text) = entity.find_inline_policy(input)?;
-    document.text(entity.element, entity.name).text("PolicyName", name);
+    document.text_element(entity.element, entity.name).text_element("PolicyName", name);
     render::write_policy_document(document, "PolicyDocument", text);
     Ok(None)
 }

@@ -28,7 +28,12 @@ pub fn render_error(api: &QueryApi, error: &S3Error, request_id: &str) -> (Code,
     let code = to_iam_error_code(error.code);
     let kind = if code.status().is_server_error() { "Receiver" } else { "Sender" };
     let mut document = XmlDocument::with_namespace("ErrorResponse", api.namespace);
-    document.open("Error").text("Type", kind).text("Code", code.as_str()).text("Message", error.message()).close();
-    document.text("RequestId", request_id);
+    document
+        .open("Error")
+        .text_element("Type", kind)
+        .text_element("Code", code.as_str())
+        .text_element("Message", error.message())
+        .close();
+    document.text_element("RequestId", request_id);
     (code, document)
 }

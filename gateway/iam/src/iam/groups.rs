@@ -13,7 +13,7 @@ use crate::identities::validate_entity_name;
 
 /// Handles `CreateGroup`.
 pub(super) fn create_group(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let name = validate_entity_name(input.name_param("GroupName")?)?;
+    let name = validate_entity_name(input.required_name_param("GroupName")?)?;
     let (command, details) = details::create_entity_command(input, NewEntity::Group(name.clone()))?;
     Ok(IamChange::for_new_entity(command, "Group", move |document, created_ms, _| {
         render::write_group(document, &IamGroup { name, created_ms, ..IamGroup::default() }, &details);
@@ -62,7 +62,7 @@ fn write_group_page(
 }
 
 /// Handles `DeleteGroup`.
-pub(super) fn delete_group(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_group_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(RootCommand::RemoveGroup { name: input.requested_group()?.name.clone() })
 }
 

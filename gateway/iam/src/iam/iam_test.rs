@@ -2,7 +2,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::auth::sign::{
-    RequestToSign, SigningCredentials, payload_hash, presign, sign_headers, uri_encode,
+    RequestToSign, SigningCredentials, build_signature_headers, payload_hash, presigned_query, uri_encode,
 };
 use cairn_gateway_server::middleware::GatewayService;
 use cairn_gateway_server::options::ServerHooks;
@@ -59,7 +59,9 @@ fn signed_headers(signer: &TestKeyPair, rules: &SignatureRules, form: &str) -> H
     let mut headers = form_headers();
     let credentials = SigningCredentials { access_key: &signer.0, secret_key: &signer.1 };
     let unsigned = RequestToSign { method: &Method::POST, raw_path: "/", raw_query: "", headers: &headers };
-    headers.extend(sign_headers(&unsigned, &payload_hash(form.as_bytes()), credentials, rules, now_ms()).unwrap());
+    headers.extend(
+        build_signature_headers(&unsigned, &payload_hash(form.as_bytes()), credentials, rules, now_ms()).unwrap(),
+    );
     headers
 }
 
@@ -223,13 +225,14 @@ async fn a_signature_is_valid_for_one_service_and_one_form() {
     unsigned_body.insert("x-amz-content-sha256", HeaderValue::from_static("UNSIGNED-PAYLOAD"));
     let unsigned = RequestToSign { method: &Method::POST, raw_path: "/", raw_query: "", headers: &unsigned_body };
     let root = SigningCredentials { access_key: &fixture.root.0, secret_key: &fixture.root.1 };
-    let signature_headers = sign_headers(&unsigned, "UNSIGNED-PAYLOAD", root, &with_header, now_ms()).unwrap();
+    let signature_headers =
+        build_signature_headers(&unsigned, "UNSIGNED-PAYLOAD", root, &with_header, now_ms()).unwrap();
     unsigned_body.extend(signature_headers);
     assert_eq!(status_and_error(fixture.send(unsigned_body, "/", body()).await), mismatch);
     // Presigned URLs are rejected, because they get passed on.
     let headers = form_headers();
     let unsigned = RequestToSign { method: &Method::POST, raw_path: "/", raw_query: "", headers: &headers };
-    let url = format!("/?{}", presign(&unsigned, root, &signing_rules("iam", &form), now_ms(), 60));
+    let url = format!("/?{}", presigned_query(&unsigned, root, &signing_rules("iam", &form), now_ms(), 60));
     assert_eq!(
         status_and_error(fixture.send(headers.clone(), &url, body()).await),
         status_and_code(400, "ValidationError")
@@ -508,7 +511,7 @@ fn a_revoked_key_is_rejected_even_if_it_is_cached() {
     let caller = cairn_gateway_core::identity::CallerIdentity::from(&user);
     let keys = vec![key("GOOD", false, None), key("OFF", true, None), key("PAST", false, Some(1))];
     let mut table = UserTable { users: vec![user], keys, ..UserTable::default() };
-    let is_valid = |table: &UserTable, key: &str| input::current_identity(table, &caller, key).is_some();
+    let is_valid = |table: &UserTable, key: &str| input::identity_if_key_usable(table, &caller, key).is_some();
     assert!(is_valid(&table, "FIRST") && is_valid(&table, "GOOD"));
     for gone in ["OFF", "PAST", "REMOVED"] {
         assert!(!is_valid(&table, gone), "{gone}");

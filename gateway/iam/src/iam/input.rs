@@ -18,7 +18,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::now_ms;
 
-use crate::form::{list_members, validation_error};
+use crate::form::{param_values_with_prefix, validation_error};
 use crate::identities::{builtin_policy_text, validate_entity_path};
 
 /// The default page size of a listing.
@@ -43,17 +43,17 @@ impl<'a> IamCallInput<'a> {
         Ok(match self.target {
             ActionTarget::Caller | ActionTarget::Account => "*".to_owned(),
             ActionTarget::User if self.optional_param("UserName").is_none() => self.caller.arn().to_owned(),
-            ActionTarget::User => arn_of(IamEntityKind::User, self.name_param("UserName")?),
+            ActionTarget::User => arn_of(IamEntityKind::User, self.required_name_param("UserName")?),
             ActionTarget::PolicySource => arn_of(IamEntityKind::User, self.source_user_and_arn()?.0),
-            ActionTarget::Group => arn_of(IamEntityKind::Group, self.name_param("GroupName")?),
-            ActionTarget::Role => arn_of(IamEntityKind::Role, self.name_param("RoleName")?),
+            ActionTarget::Group => arn_of(IamEntityKind::Group, self.required_name_param("GroupName")?),
+            ActionTarget::Role => arn_of(IamEntityKind::Role, self.required_name_param("RoleName")?),
             ActionTarget::Policy => self.policy_name_and_arn()?.1.to_owned(),
             ActionTarget::Provider => arn_of(IamEntityKind::Provider, provider_name_from_arn(self)?),
             ActionTarget::New(IamEntityKind::Provider) => {
                 arn_of(IamEntityKind::Provider, provider_name_from_url(self)?)
             }
             ActionTarget::New(entity) => {
-                entity_arn(entity, &self.path_param()?, self.name_param(name_parameter(entity))?)
+                entity_arn(entity, &self.path_param()?, self.required_name_param(name_field_for(entity))?)
             }
             ActionTarget::All(entity) => entity_arn(entity, self.path_prefix_param()?, ""),
         })
@@ -63,7 +63,7 @@ impl<'a> IamCallInput<'a> {
     pub fn stored_name(&self, entity: IamEntityKind, name: &str) -> Option<&'a str> {
         let table = self.table;
         let stored = match entity {
-            IamEntityKind::User => &self.find_user(name).ok()?.name,
+            IamEntityKind::User => &self.require_non_root_user(name).ok()?.name,
             IamEntityKind::Group => &find_ignoring_case(table.groups.iter(), |group| &group.name, name)?.name,
             IamEntityKind::Role => &find_ignoring_case(table.roles.iter(), |role| &role.name, name)?.name,
             IamEntityKind::Provider => return provider_names(self).into_iter().find(|stored| *stored == name),
@@ -104,8 +104,8 @@ impl<'a> IamCallInput<'a> {
     }
 
     /// Returns the values of the list parameter whose names begin with `prefix`, in the order of the form.
-    pub fn list_param(&self, prefix: &str) -> Vec<&'a str> {
-        list_members(self.params, prefix)
+    pub fn param_values_with_prefix(&self, prefix: &str) -> Vec<&'a str> {
+        param_values_with_prefix(self.params, prefix)
     }
 
     /// Returns an optional parameter. An empty value counts as absent.
@@ -120,17 +120,17 @@ impl<'a> IamCallInput<'a> {
 
     /// Returns a required parameter that holds a name. Its length is limited because policy patterns are matched
     /// against it.
-    pub fn name_param(&self, name: &str) -> Result<&'a str, S3Error> {
+    pub fn required_name_param(&self, name: &str) -> Result<&'a str, S3Error> {
         check_name_len(self.required_param(name)?)
     }
 
     /// Returns the user that the `UserName` parameter names.
     pub fn requested_user(&self) -> Result<&'a UserRecord, S3Error> {
-        let name = self.name_param("UserName")?;
-        self.find_user(name)
+        let name = self.required_name_param("UserName")?;
+        self.require_non_root_user(name)
     }
 
-    pub fn find_user(&self, name: &str) -> Result<&'a UserRecord, S3Error> {
+    pub fn require_non_root_user(&self, name: &str) -> Result<&'a UserRecord, S3Error> {
         // Root is not an IAM user.
         find_ignoring_case(self.table.users.iter().filter(|user| !user.root), |user| &user.name, name)
             .ok_or_else(|| no_such_entity("user", name))
@@ -152,14 +152,14 @@ impl<'a> IamCallInput<'a> {
 
     /// Returns the IAM group that the `GroupName` parameter names.
     pub fn requested_group(&self) -> Result<&'a IamGroup, S3Error> {
-        let name = self.name_param("GroupName")?;
+        let name = self.required_name_param("GroupName")?;
         find_ignoring_case(self.table.groups.iter(), |group| &group.name, name)
             .ok_or_else(|| no_such_entity("group", name))
     }
 
     /// Returns the role that the `RoleName` parameter names.
     pub fn requested_role(&self) -> Result<&'a IamRole, S3Error> {
-        let name = self.name_param("RoleName")?;
+        let name = self.required_name_param("RoleName")?;
         find_ignoring_case(self.table.roles.iter(), |role| &role.name, name).ok_or_else(|| no_such_entity("role", name))
     }
 
@@ -223,7 +223,7 @@ impl<'a> IamCallInput<'a> {
         key: impl Fn(&T) -> &str,
         write_item: impl Fn(&mut XmlDocument, &T),
     ) -> Result<(), S3Error> {
-        let page_items = self.paginate(document, items, key)?;
+        let page_items = self.select_page_and_write_marker(document, items, key)?;
         document.open(list);
         for item in page_items {
             write_item(document.open("member"), item);
@@ -235,7 +235,7 @@ impl<'a> IamCallInput<'a> {
 
     /// Returns the items on the requested page, sorted case-insensitively by their unique keys. Writes `IsTruncated`
     /// and `Marker`.
-    pub fn paginate<'i, T>(
+    pub fn select_page_and_write_marker<'i, T>(
         &self,
         document: &mut XmlDocument,
         items: &'i [T],
@@ -256,7 +256,7 @@ impl<'a> IamCallInput<'a> {
         let is_truncated = page_items.len() > max_items;
         page_items.truncate(max_items);
         let last = page_items.last().copied().filter(|_| is_truncated);
-        document.display("IsTruncated", is_truncated).text_opt("Marker", last.map(key));
+        document.display_element("IsTruncated", is_truncated).optional_element("Marker", last.map(key));
         Ok(page_items)
     }
 }
@@ -273,7 +273,7 @@ fn find_ignoring_case<'a, T: 'a>(
 }
 
 /// Returns the name of the parameter and XML element that hold an entity's name.
-pub(super) fn name_parameter(entity: IamEntityKind) -> &'static str {
+pub(super) fn name_field_for(entity: IamEntityKind) -> &'static str {
     match entity {
         IamEntityKind::User => "UserName",
         IamEntityKind::Group => "GroupName",
@@ -284,11 +284,11 @@ pub(super) fn name_parameter(entity: IamEntityKind) -> &'static str {
 }
 
 pub(super) fn no_such_entity(kind: &str, name: &str) -> S3Error {
-    S3Error::with(Code::NoSuchEntity, format!("The {kind} with name {name} cannot be found."))
+    S3Error::with_message(Code::NoSuchEntity, format!("The {kind} with name {name} cannot be found."))
 }
 
 pub(super) fn no_such_policy(arn: &str) -> S3Error {
-    S3Error::with(Code::NoSuchEntity, format!("Policy {arn} does not exist or is not attachable."))
+    S3Error::with_message(Code::NoSuchEntity, format!("Policy {arn} does not exist or is not attachable."))
 }
 
 /// Truncates client input for an error message, so that the response size does not depend on the request.
@@ -310,7 +310,7 @@ pub fn build_identity(table: &UserTable, user: &UserRecord) -> CallerIdentity {
 
 /// Returns the caller's current identity for an access key, or `None` if the user or key is disabled, expired or
 /// deleted.
-pub fn current_identity(table: &UserTable, caller: &CallerIdentity, access_key: &str) -> Option<CallerIdentity> {
+pub fn identity_if_key_usable(table: &UserTable, caller: &CallerIdentity, access_key: &str) -> Option<CallerIdentity> {
     let user = table.users.iter().find(|user| user.id == caller.id)?;
     if table.rights.iter().any(|(id, rights)| *id == user.id && rights.disabled) {
         return None;
@@ -364,7 +364,7 @@ pub(super) fn provider_names<'a>(input: &IamCallInput<'a>) -> BTreeSet<&'a str> 
         .providers
         .iter()
         .map(|provider| provider.name.as_str())
-        .chain(input.oidc.map(OidcSettings::provider_name))
+        .chain(input.oidc.map(OidcSettings::issuer_without_scheme))
         .collect()
 }
 

@@ -13,7 +13,7 @@ use super::change::IamChange;
 use super::input::{IamCallInput, no_such_entity};
 use super::users::has_first_key;
 use crate::form::validation_error;
-use crate::identities::{check_own_key_policies, parse_expiry, validate_policy};
+use crate::identities::{check_own_key_policies, parse_expiry, validated_policy_text};
 
 /// Handles `CreateAccessKey`. The parameters `Description`, `Expiration` and `PolicyDocument` are Cairn extensions. They
 /// can only restrict the key, so they need no further permission.
@@ -21,7 +21,8 @@ pub(super) fn create_access_key(input: &IamCallInput<'_>) -> Result<IamChange, S
     let user = input.user_or_caller()?;
     let (access_key, secret_key) = generate_key_pair();
     // An empty restriction is an error, not an unrestricted key.
-    let policy = input.params.get("PolicyDocument").map(|text| validate_policy(text.as_bytes(), PolicyKind::Session));
+    let policy =
+        input.params.get("PolicyDocument").map(|text| validated_policy_text(text.as_bytes(), PolicyKind::Session));
     let key = AccessKey {
         description: input.optional_param("Description").unwrap_or_default().to_owned(),
         expires_ms: parse_expiry(input.params.get("Expiration"))?,
@@ -39,8 +40,11 @@ pub(super) fn create_access_key(input: &IamCallInput<'_>) -> Result<IamChange, S
         RootCommand::CreateKey { key: key.clone() },
         "AccessKey",
         move |document, created_ms, _| {
-            document.text("UserName", &name).text("AccessKeyId", &key.access_key).text("Status", "Active");
-            document.text("SecretAccessKey", &key.secret_key).time("CreateDate", created_ms);
+            document
+                .text_element("UserName", &name)
+                .text_element("AccessKeyId", &key.access_key)
+                .text_element("Status", "Active");
+            document.text_element("SecretAccessKey", &key.secret_key).time_element("CreateDate", created_ms);
         },
     ))
 }
@@ -62,7 +66,7 @@ pub(super) fn check_new_key_lifetime(
         "Your access key expires at {}. Give the new key an expiry no later than that, or use a key without an expiry.",
         format_iso_8601(limit_ms)
     );
-    Err(S3Error::with(Code::AccessDenied, message))
+    Err(S3Error::with_message(Code::AccessDenied, message))
 }
 
 /// Handles `ListAccessKeys`. The list includes the user's first key, which was created with the user. A key that cannot
@@ -85,13 +89,15 @@ pub(super) fn list_access_keys(
     let write_item =
         |document: &mut XmlDocument,
          (access_key, is_active, created_ms, details): &(&str, bool, u64, Option<&AccessKey>)| {
-            document.text("UserName", &user.name).text("AccessKeyId", access_key);
-            document.text("Status", if *is_active { "Active" } else { "Inactive" }).time("CreateDate", *created_ms);
+            document.text_element("UserName", &user.name).text_element("AccessKeyId", access_key);
+            document
+                .text_element("Status", if *is_active { "Active" } else { "Inactive" })
+                .time_element("CreateDate", *created_ms);
             if let Some(key) = details {
-                document.text("Description", &uri_encode(&key.description));
-                document.text_opt("PolicyDocument", key.policy.as_deref().map(uri_encode).as_deref());
+                document.text_element("Description", &uri_encode(&key.description));
+                document.optional_element("PolicyDocument", key.policy.as_deref().map(uri_encode).as_deref());
                 if let Some(expires_ms) = key.expires_ms {
-                    document.time("Expiration", expires_ms);
+                    document.time_element("Expiration", expires_ms);
                 }
             }
         };
@@ -122,10 +128,10 @@ pub(super) fn delete_access_key(input: &IamCallInput<'_>) -> Result<RootCommand,
 /// with the user, is stored with it, and cannot be changed separately.
 fn find_additional_key<'a>(input: &IamCallInput<'a>) -> Result<&'a AccessKey, S3Error> {
     let user = input.user_or_caller()?;
-    let access_key = input.name_param("AccessKeyId")?;
+    let access_key = input.required_name_param("AccessKeyId")?;
     if user.access_key == access_key {
         let message = "A user's first key cannot be changed or removed separately; use additional keys.";
-        return Err(S3Error::with(Code::UnmodifiableEntity, message));
+        return Err(S3Error::with_message(Code::UnmodifiableEntity, message));
     }
     let mut keys = input.table.keys.iter().filter(|key| key.user == user.id);
     keys.find(|key| key.access_key == access_key).ok_or_else(|| no_such_entity("access key", access_key))

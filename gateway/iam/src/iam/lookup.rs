@@ -20,7 +20,7 @@ pub(super) fn requested_policy<'a>(input: &IamCallInput<'a>) -> Result<ManagedPo
 pub(super) fn modifiable_policy_name<'a>(input: &IamCallInput<'a>) -> Result<&'a str, S3Error> {
     let policy = requested_policy(input)?;
     match policy.is_built_in {
-        true => Err(S3Error::with(Code::UnmodifiableEntity, "The policy is built in and cannot be modified.")),
+        true => Err(S3Error::with_message(Code::UnmodifiableEntity, "The policy is built in and cannot be modified.")),
         false => Ok(policy.name),
     }
 }
@@ -32,11 +32,11 @@ pub(super) fn requested_provider_name<'a>(input: &IamCallInput<'a>) -> Result<&'
 }
 
 /// Returns the requested provider. Fails for the provider that the operator configured, which cannot be modified.
-pub(super) fn modifiable_provider<'a>(input: &IamCallInput<'a>) -> Result<&'a OidcProvider, S3Error> {
+pub(super) fn require_modifiable_provider<'a>(input: &IamCallInput<'a>) -> Result<&'a OidcProvider, S3Error> {
     let name = requested_provider_name(input)?;
     let stored_provider = input.table.providers.iter().find(|provider| provider.name == name);
     stored_provider.ok_or_else(|| {
-        S3Error::with(Code::UnmodifiableEntity, "This provider is set by --oidc-issuer and cannot be modified.")
+        S3Error::with_message(Code::UnmodifiableEntity, "This provider is set by --oidc-issuer and cannot be modified.")
     })
 }
 

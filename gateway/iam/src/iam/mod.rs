@@ -49,7 +49,7 @@ use self::change::IamChange;
 pub use self::effects::{AuthorizedAdminCall, EquivalentIamAction};
 pub use self::error::render_error;
 use self::input::{ActionTarget, IamCallInput};
-pub use self::input::{build_identity, current_identity};
+pub use self::input::{build_identity, identity_if_key_usable};
 use self::table::{ACTIONS, IamAction, IamHandler, UNIMPLEMENTED};
 use crate::sts::{self, resolve_signer};
 
@@ -105,18 +105,18 @@ pub fn allows_unsigned(form: &str) -> bool {
 pub fn parse_call(api: &'static QueryApi, form: &str) -> Result<IamCall, S3Error> {
     let params = parse_query(form).map_err(|error| {
         let message = format!("The form cannot be read: {}", error.message());
-        S3Error::with(Code::ValidationError, message)
+        S3Error::with_message(Code::ValidationError, message)
     })?;
     let mut names: Vec<&str> = params.0.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     if names.windows(2).any(|pair| pair.first() == pair.last()) {
-        return Err(S3Error::with(Code::ValidationError, "A parameter appears more than once."));
+        return Err(S3Error::with_message(Code::ValidationError, "A parameter appears more than once."));
     }
     let action = params.get("Action").unwrap_or_default();
     let version = params.get("Version").unwrap_or_default();
     if params.get("UserName") == Some("") {
         // An empty name would otherwise count as absent, and select the caller.
-        return Err(S3Error::with(Code::ValidationError, "The parameter UserName is empty."));
+        return Err(S3Error::with_message(Code::ValidationError, "The parameter UserName is empty."));
     }
     let Some(row) = ACTIONS.iter().find(|row| row.api == api && row.name == action && version == api.version) else {
         if version == api.version && UNIMPLEMENTED.contains(&action) {
@@ -127,7 +127,7 @@ pub fn parse_call(api: &'static QueryApi, form: &str) -> Result<IamCall, S3Error
             input::truncate_for_message(action),
             input::truncate_for_message(version)
         );
-        return Err(S3Error::with(Code::InvalidAction, message));
+        return Err(S3Error::with_message(Code::InvalidAction, message));
     };
     // Reject unsupported parameters: an ignored permissions boundary would appear to be enforced.
     let is_supported = |name: &str| match name.split_once(".member.") {
@@ -195,7 +195,9 @@ async fn handle_call_unboxed(
             let table = crate::identities::load_user_table(gateway, pass).await?;
             // Authorize with the current permissions, not the cached ones, because the effect may be permanent.
             let current_caller = match signer.token {
-                None => current_identity(&table, &request.caller, &signer.access_key).ok_or(Code::AccessDenied)?,
+                None => {
+                    identity_if_key_usable(&table, &request.caller, &signer.access_key).ok_or(Code::AccessDenied)?
+                }
                 Some(_) => {
                     gateway.refresh_users().await;
                     CallerIdentity::clone(&resolve_signer(signer, gateway).await?.caller)
@@ -232,7 +234,7 @@ async fn handle_call_unboxed(
             tracing::info!(request_id = &*request.id, by = request.caller.arn(), action, "applied an IAM change");
         }
     }
-    document.open("ResponseMetadata").text("RequestId", &request.id).close();
+    document.open("ResponseMetadata").text_element("RequestId", &request.id).close();
     Ok(document.into_response())
 }
 

@@ -11,19 +11,19 @@ use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{EntityDetails, IamEntityKind};
 
 use super::change::IamChange;
-use super::input::{IamCallInput, name_parameter};
+use super::input::{IamCallInput, name_field_for};
 use super::render::{self, ManagedPolicyView};
 use super::{details, lookup};
-use crate::identities::{validate_entity_name, validate_policy};
+use crate::identities::{validate_entity_name, validated_policy_text};
 
 /// Returns the validated `PolicyDocument` parameter.
 pub(super) fn parse_policy_document(input: &IamCallInput<'_>) -> Result<String, S3Error> {
-    validate_policy(input.required_param("PolicyDocument")?.as_bytes(), PolicyKind::Identity)
+    validated_policy_text(input.required_param("PolicyDocument")?.as_bytes(), PolicyKind::Identity)
 }
 
 /// Handles `CreatePolicy`.
 pub(super) fn create_policy(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let name = validate_entity_name(input.name_param("PolicyName")?)?;
+    let name = validate_entity_name(input.required_name_param("PolicyName")?)?;
     let description = details::parse_description(input)?.unwrap_or_default();
     let new =
         NewEntity::Policy { name: name.clone(), text: parse_policy_document(input)?, description: description.clone() };
@@ -87,7 +87,7 @@ pub(super) fn list_entities_for_policy(
     for role in table.roles.iter().filter(|role| has_policy(&role.policies)) {
         add(IamEntityKind::Role, &role.name, role.id.to_string());
     }
-    let page_items = input.paginate(document, &entities, |(key, ..)| key)?;
+    let page_items = input.select_page_and_write_marker(document, &entities, |(key, ..)| key)?;
     for (kind, list, element) in [
         (IamEntityKind::User, "PolicyUsers", "UserId"),
         (IamEntityKind::Group, "PolicyGroups", "GroupId"),
@@ -95,7 +95,7 @@ pub(super) fn list_entities_for_policy(
     ] {
         document.open(list);
         for (.., name, id) in page_items.iter().filter(|(_, entity, ..)| *entity == kind) {
-            document.open("member").text(name_parameter(kind), name).text(element, id).close();
+            document.open("member").text_element(name_field_for(kind), name).text_element(element, id).close();
         }
         document.close();
     }
@@ -134,13 +134,14 @@ pub(super) fn list_policies(
 }
 
 /// Handles `DeletePolicy`.
-pub(super) fn delete_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let name = lookup::modifiable_policy_name(input)?;
     match input.entity_details(IamEntityKind::Policy, name).other_versions.is_empty() {
         true => Ok(RootCommand::RemoveBarePolicy { name: name.to_owned() }),
-        false => {
-            Err(S3Error::with(Code::DeleteConflict, "Cannot delete a policy, must delete its other versions first."))
-        }
+        false => Err(S3Error::with_message(
+            Code::DeleteConflict,
+            "Cannot delete a policy, must delete its other versions first.",
+        )),
     }
 }
 

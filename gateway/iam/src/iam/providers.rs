@@ -19,12 +19,15 @@ const THUMBPRINT_LEN: usize = 40;
 pub(super) fn create_provider(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let name = provider_name_from_url(input)?.to_owned();
     let arn = input.resource_arn()?;
-    let client_ids =
-        input.list_param("ClientIDList.member.").into_iter().map(validate_client_id).collect::<Result<_, _>>()?;
+    let client_ids = input
+        .param_values_with_prefix("ClientIDList.member.")
+        .into_iter()
+        .map(validate_client_id)
+        .collect::<Result<_, _>>()?;
     let provider = OidcProvider { name, client_ids, thumbprints: parse_thumbprints(input)?, created_ms: 0 };
     let (command, details) = details::create_entity_command(input, NewEntity::Provider(provider))?;
     let write_created = move |document: &mut XmlDocument, _, _| {
-        render::write_tags(document.text("OpenIDConnectProviderArn", &arn), &details)
+        render::write_tags(document.text_element("OpenIDConnectProviderArn", &arn), &details)
     };
     Ok(IamChange { command, write_created: Some(Box::new(write_created)) })
 }
@@ -35,20 +38,20 @@ pub(super) fn get_provider(
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
     let name = lookup::requested_provider_name(input)?;
-    let stored = lookup::modifiable_provider(input).ok();
-    document.text("Url", name);
+    let stored = lookup::require_modifiable_provider(input).ok();
+    document.text_element("Url", name);
     let client_ids = stored.map(|stored| &stored.client_ids).or(input.oidc.map(|oidc| &oidc.client_ids));
     for (list, members) in [("ClientIDList", client_ids), ("ThumbprintList", stored.map(|stored| &stored.thumbprints))]
     {
         document.open(list);
         for member in members.into_iter().flatten() {
-            document.text("member", member);
+            document.text_element("member", member);
         }
         document.close();
     }
     if let Some(stored) = stored {
         render::write_tags(
-            document.time("CreateDate", stored.created_ms),
+            document.time_element("CreateDate", stored.created_ms),
             input.entity_details(IamEntityKind::Provider, name),
         );
     }
@@ -62,15 +65,15 @@ pub(super) fn list_providers(
 ) -> Result<Option<RootCommand>, S3Error> {
     document.open("OpenIDConnectProviderList");
     for name in provider_names(input) {
-        document.open("member").text("Arn", &input.entity_arn(IamEntityKind::Provider, name)).close();
+        document.open("member").text_element("Arn", &input.entity_arn(IamEntityKind::Provider, name)).close();
     }
     document.close();
     Ok(None)
 }
 
 /// Handles `DeleteOpenIDConnectProvider`.
-pub(super) fn delete_provider(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    Ok(RootCommand::RemoveProvider { name: lookup::modifiable_provider(input)?.name.clone() })
+pub(super) fn delete_provider_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+    Ok(RootCommand::RemoveProvider { name: lookup::require_modifiable_provider(input)?.name.clone() })
 }
 
 /// Handles `AddClientIDToOpenIDConnectProvider`.
@@ -87,12 +90,12 @@ pub(super) fn remove_client_id(input: &IamCallInput<'_>) -> Result<RootCommand, 
 }
 
 /// Handles `UpdateOpenIDConnectProviderThumbprint`.
-pub(super) fn set_thumbprints(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn set_thumbprints_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     change_provider_command(input, ProviderChange::Thumbprints(parse_thumbprints(input)?))
 }
 
 fn change_provider_command(input: &IamCallInput<'_>, change: ProviderChange) -> Result<RootCommand, S3Error> {
-    Ok(RootCommand::ChangeProvider { name: lookup::modifiable_provider(input)?.name.clone(), change })
+    Ok(RootCommand::ChangeProvider { name: lookup::require_modifiable_provider(input)?.name.clone(), change })
 }
 
 fn validate_client_id(id: &str) -> Result<String, S3Error> {
@@ -103,7 +106,7 @@ fn validate_client_id(id: &str) -> Result<String, S3Error> {
 }
 
 fn parse_thumbprints(input: &IamCallInput<'_>) -> Result<Vec<String>, S3Error> {
-    let thumbprints = input.list_param("ThumbprintList.member.");
+    let thumbprints = input.param_values_with_prefix("ThumbprintList.member.");
     match thumbprints.iter().all(|thumbprint| thumbprint.len() == THUMBPRINT_LEN && is_xml_representable(thumbprint)) {
         true => Ok(thumbprints.into_iter().map(str::to_owned).collect()),
         false => Err(validation_error("A thumbprint must have 40 characters.")),

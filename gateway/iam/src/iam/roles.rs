@@ -13,14 +13,14 @@ use super::details::{self, parse_description};
 use super::input::IamCallInput;
 use super::render;
 use crate::form::validation_error;
-use crate::identities::{validate_entity_name, validate_policy};
+use crate::identities::{validate_entity_name, validated_policy_text};
 
 /// The valid range of `MaxSessionDuration`, in seconds. The minimum is the default.
 const MAX_SESSION_SECONDS_RANGE: std::ops::RangeInclusive<u32> = 3_600..=43_200;
 
 /// Handles `CreateRole`.
 pub(super) fn create_role(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let name = validate_entity_name(input.name_param("RoleName")?)?;
+    let name = validate_entity_name(input.required_name_param("RoleName")?)?;
     if name.len() > 64 {
         return Err(validation_error("A role name can have at most 64 characters."));
     }
@@ -71,11 +71,14 @@ pub(super) fn update_role_description(
     let description =
         parse_description(input)?.ok_or_else(|| validation_error("The parameter Description is required."))?;
     write_role_element(input, document, &IamRole { description, ..input.requested_role()?.clone() });
-    update_role(input, document)
+    update_role_command(input, document)
 }
 
 /// Handles `UpdateRole`. Omitted settings are kept.
-pub(super) fn update_role(input: &IamCallInput<'_>, _: &mut XmlDocument) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn update_role_command(
+    input: &IamCallInput<'_>,
+    _: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     let change = RoleChange {
         description: parse_description(input)?,
         trust: None,
@@ -91,13 +94,13 @@ pub(super) fn update_trust_policy(input: &IamCallInput<'_>) -> Result<RootComman
 }
 
 /// Handles `DeleteRole`. The role must have no policies.
-pub(super) fn delete_role(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_role_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let role = input.requested_role()?;
     match role.policies.is_empty() && role.inline.is_empty() {
         true => Ok(RootCommand::RemoveRole { name: role.name.clone() }),
         false => {
             let message = "Cannot delete entity, must detach all policies and delete inline policies first.";
-            Err(S3Error::with(Code::DeleteConflict, message))
+            Err(S3Error::with_message(Code::DeleteConflict, message))
         }
     }
 }
@@ -109,7 +112,7 @@ pub(super) fn write_empty_list(
     list: &'static str,
 ) -> Result<Option<RootCommand>, S3Error> {
     input.requested_role()?;
-    document.open(list).close().text("IsTruncated", "false");
+    document.open(list).close().text_element("IsTruncated", "false");
     Ok(None)
 }
 
@@ -117,14 +120,14 @@ pub(super) fn write_empty_list(
 fn parse_trust_policy(input: &IamCallInput<'_>, parameter: &str) -> Result<String, S3Error> {
     // Anyone can get tokens from this issuer, for any audience.
     const GITHUB_ISSUER: &str = "token.actions.githubusercontent.com";
-    let text = validate_policy(input.required_param(parameter)?.as_bytes(), PolicyKind::Trust)?;
+    let text = validated_policy_text(input.required_param(parameter)?.as_bytes(), PolicyKind::Trust)?;
     let is_narrow = |policy: Policy| policy.restricts_subject_to_owners(GITHUB_ISSUER);
     if !Policy::parse(text.as_bytes(), PolicyKind::Trust).is_ok_and(is_narrow) {
         let message = format!(
             "Each statement that trusts {GITHUB_ISSUER} needs a condition that narrows {GITHUB_ISSUER}:sub \
              to owners without wildcards, as in repo:OWNER/*."
         );
-        return Err(S3Error::with(Code::MalformedPolicyDocument, message));
+        return Err(S3Error::with_message(Code::MalformedPolicyDocument, message));
     }
     Ok(text)
 }

@@ -58,8 +58,13 @@ impl IamFixture {
         headers.insert("x-amz-security-token", session.token.parse().unwrap());
         let unsigned = RequestToSign { method: &method, raw_path: path, raw_query: "", headers: &headers };
         let credentials = SigningCredentials { access_key: &session.keys.0, secret_key: &session.keys.1 };
-        let signature_headers =
-            sign_headers(&unsigned, &payload_hash(b""), credentials, &SignatureRules::for_s3("us-east-1"), now_ms());
+        let signature_headers = build_signature_headers(
+            &unsigned,
+            &payload_hash(b""),
+            credentials,
+            &SignatureRules::for_s3("us-east-1"),
+            now_ms(),
+        );
         headers.extend(signature_headers.unwrap());
         self.send_without_body(method, path, headers).await
     }
@@ -85,7 +90,9 @@ fn signed_headers_with_token(signer: &TestKeyPair, token: &str, rules: &Signatur
     }
     let credentials = SigningCredentials { access_key: &signer.0, secret_key: &signer.1 };
     let unsigned = RequestToSign { method: &Method::POST, raw_path: "/", raw_query: "", headers: &headers };
-    headers.extend(sign_headers(&unsigned, &payload_hash(form.as_bytes()), credentials, rules, now_ms()).unwrap());
+    headers.extend(
+        build_signature_headers(&unsigned, &payload_hash(form.as_bytes()), credentials, rules, now_ms()).unwrap(),
+    );
     headers
 }
 
@@ -162,8 +169,10 @@ async fn a_presigned_url_carries_the_token_in_its_query() {
         [(token_query.as_str(), status_and_code(200, "")), ("", status_and_code(403, "InvalidAccessKeyId"))]
     {
         let unsigned = RequestToSign { method: &Method::GET, raw_path: "/bucket", raw_query, headers: &headers };
-        let url =
-            format!("/bucket?{}", presign(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60));
+        let url = format!(
+            "/bucket?{}",
+            presigned_query(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60)
+        );
         assert_eq!(fixture.send_without_body(Method::GET, &url, headers.clone()).await, expected);
         let twice = format!("{url}&X-Amz-Security-Token=a&x-amz-security-token=b");
         assert_eq!(

@@ -30,12 +30,12 @@ pub(super) fn simulate_principal_policy(
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
     let (name, arn) = input.source_user_and_arn()?;
-    let caller = build_identity(input.table, input.find_user(name)?);
+    let caller = build_identity(input.table, input.require_non_root_user(name)?);
     if caller.arn() != arn {
         return Err(no_such_entity("user", arn));
     }
-    let actions = input.list_param("ActionNames.member.");
-    let mut resources = input.list_param("ResourceArns.member.");
+    let actions = input.param_values_with_prefix("ActionNames.member.");
+    let mut resources = input.param_values_with_prefix("ResourceArns.member.");
     if actions.is_empty() {
         return Err(validation_error("The parameter ActionNames is required."));
     }
@@ -65,18 +65,18 @@ pub(super) fn simulate_principal_policy(
                 PolicyOutcome::Denied => "explicitDeny",
                 PolicyOutcome::Nothing => "implicitDeny",
             };
-            document.open("member").text("EvalActionName", action).text("EvalResourceName", resource);
-            document.text("EvalDecision", decision).close();
+            document.open("member").text_element("EvalActionName", action).text_element("EvalResourceName", resource);
+            document.text_element("EvalDecision", decision).close();
         }
     }
-    document.close().text("IsTruncated", "false");
+    document.close().text_element("IsTruncated", "false");
     Ok(None)
 }
 
 /// Parses `ContextEntries`, adding the current time unless given. Also returns the largest number of values of any one
 /// condition key.
 fn parse_context_entries<'a>(input: &IamCallInput<'a>) -> Result<(ConditionContext<'a>, usize), S3Error> {
-    let mut remaining = input.list_param("ContextEntries.member.").len();
+    let mut remaining = input.param_values_with_prefix("ContextEntries.member.").len();
     if remaining > MAX_CONTEXT_PARAMETERS {
         return Err(validation_error(format!(
             "There are too many ContextEntries. The limit is {MAX_CONTEXT_PARAMETERS}."
@@ -89,7 +89,7 @@ fn parse_context_entries<'a>(input: &IamCallInput<'a>) -> Result<(ConditionConte
         let entry = format!("ContextEntries.member.{}.ContextKey", keys.len() + 1);
         let key = input.required_param(&format!("{entry}Name"))?.to_ascii_lowercase();
         let kind = input.required_param(&format!("{entry}Type"))?;
-        let texts = input.list_param(&format!("{entry}Values.member."));
+        let texts = input.param_values_with_prefix(&format!("{entry}Values.member."));
         let element_type = kind.strip_suffix("List");
         if key.len() > MAX_VALUE_LEN
             || keys.contains(&key)

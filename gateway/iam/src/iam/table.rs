@@ -73,10 +73,10 @@ rows! {
         ("LDAPUsername" "LDAPPassword" "Policy" "DurationSeconds") IssueCredentials(StsAction::AssumeRoleWithLdapIdentity);
 
     IAM CreateUser New[User] ("UserName" "Path" "Tags" "OwnBuckets") CreateEntity(users::create_user);
-    IAM UpdateUser User ("UserName" "NewUserName" "NewPath") BuildCommand(details::rename_entity);
+    IAM UpdateUser User ("UserName" "NewUserName" "NewPath") BuildCommand(details::rename_entity_command);
     IAM GetUser User ("UserName") WriteResult(users::get_user);
     IAM ListUsers All[User] ("PathPrefix" "Marker" "MaxItems") WriteResult(users::list_users);
-    IAM DeleteUser User ("UserName") BuildCommand(users::delete_user);
+    IAM DeleteUser User ("UserName") BuildCommand(users::delete_user_command);
 
     IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") CreateEntity(keys::create_access_key);
     IAM ListAccessKeys User ("UserName" "Marker" "MaxItems" "Details") WriteResult(keys::list_access_keys);
@@ -87,15 +87,15 @@ rows! {
     IAM GetUserPolicy User ("UserName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
     IAM DeleteUserPolicy User ("UserName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
-    IAM AttachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
-    IAM DetachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM AttachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
+    IAM DetachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
     IAM CreateGroup New[Group] ("GroupName" "Path") CreateEntity(groups::create_group);
-    IAM UpdateGroup Group ("GroupName" "NewGroupName" "NewPath") BuildCommand(details::rename_entity);
+    IAM UpdateGroup Group ("GroupName" "NewGroupName" "NewPath") BuildCommand(details::rename_entity_command);
     IAM GetGroup Group ("GroupName" "Marker" "MaxItems") WriteResult(groups::get_group);
     IAM ListGroups All[Group] ("PathPrefix" "Marker" "MaxItems") WriteResult(groups::list_groups);
-    IAM DeleteGroup Group ("GroupName") BuildCommand(groups::delete_group);
+    IAM DeleteGroup Group ("GroupName") BuildCommand(groups::delete_group_command);
     IAM AddUserToGroup Group ("GroupName" "UserName") BuildCommand(groups::add_user_to_group);
     IAM RemoveUserFromGroup Group ("GroupName" "UserName") BuildCommand(groups::remove_user_from_group);
     IAM ListGroupsForUser User ("UserName" "Marker" "MaxItems") WriteResult(groups::list_groups_for_user);
@@ -104,25 +104,25 @@ rows! {
     IAM GetGroupPolicy Group ("GroupName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
     IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
-    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
-    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
+    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
     IAM CreateRole New[Role] ("RoleName" "AssumeRolePolicyDocument" "Description" "MaxSessionDuration" "Path" "Tags")
         CreateEntity(roles::create_role);
     IAM GetRole Role ("RoleName") WriteResult(roles::get_role);
     IAM ListRoles All[Role] ("PathPrefix" "Marker" "MaxItems") WriteResult(roles::list_roles);
-    IAM UpdateRole Role ("RoleName" "Description" "MaxSessionDuration") WriteResult(roles::update_role);
+    IAM UpdateRole Role ("RoleName" "Description" "MaxSessionDuration") WriteResult(roles::update_role_command);
     IAM UpdateRoleDescription Role ("RoleName" "Description") WriteResult(roles::update_role_description);
     IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") BuildCommand(roles::update_trust_policy);
-    IAM DeleteRole Role ("RoleName") BuildCommand(roles::delete_role);
+    IAM DeleteRole Role ("RoleName") BuildCommand(roles::delete_role_command);
 
     IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
     IAM GetRolePolicy Role ("RoleName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
     IAM DeleteRolePolicy Role ("RoleName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
-    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
-    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
+    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
     IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") CreateEntity(policies::create_policy);
@@ -131,7 +131,7 @@ rows! {
         WriteResult(policies::list_policies);
     IAM ListEntitiesForPolicy Policy ("PolicyArn" "EntityFilter" "PathPrefix" "PolicyUsageFilter" "Marker" "MaxItems")
         WriteResult(policies::list_entities_for_policy);
-    IAM DeletePolicy Policy ("PolicyArn") BuildCommand(policies::delete_policy);
+    IAM DeletePolicy Policy ("PolicyArn") BuildCommand(policies::delete_policy_command);
     IAM CreatePolicyVersion Policy ("PolicyArn" "PolicyDocument" "SetAsDefault") CreateEntity(versions::create_policy_version);
     IAM GetPolicyVersion Policy ("PolicyArn" "VersionId") WriteResult(versions::get_policy_version);
     IAM ListPolicyVersions Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(versions::list_policy_versions);
@@ -139,32 +139,32 @@ rows! {
     IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::delete_policy_version);
     IAM SimulatePrincipalPolicy PolicySource ("PolicySourceArn" "ActionNames" "ResourceArns" "ContextEntries") WriteResult(simulate::simulate_principal_policy);
 
-    IAM TagUser User ("UserName" "Tags") BuildCommand(details::update_tags);
-    IAM UntagUser User ("UserName" "TagKeys") BuildCommand(details::update_tags);
-    IAM ListUserTags User ("UserName" "Marker" "MaxItems") WriteResult(details::list_tags);
-    IAM TagRole Role ("RoleName" "Tags") BuildCommand(details::update_tags);
-    IAM UntagRole Role ("RoleName" "TagKeys") BuildCommand(details::update_tags);
-    IAM ListRoleTags Role ("RoleName" "Marker" "MaxItems") WriteResult(details::list_tags);
-    IAM TagPolicy Policy ("PolicyArn" "Tags") BuildCommand(details::update_tags);
-    IAM UntagPolicy Policy ("PolicyArn" "TagKeys") BuildCommand(details::update_tags);
-    IAM ListPolicyTags Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(details::list_tags);
+    IAM TagUser User ("UserName" "Tags") BuildCommand(details::update_tags_command);
+    IAM UntagUser User ("UserName" "TagKeys") BuildCommand(details::update_tags_command);
+    IAM ListUserTags User ("UserName" "Marker" "MaxItems") WriteResult(details::write_tag_page);
+    IAM TagRole Role ("RoleName" "Tags") BuildCommand(details::update_tags_command);
+    IAM UntagRole Role ("RoleName" "TagKeys") BuildCommand(details::update_tags_command);
+    IAM ListRoleTags Role ("RoleName" "Marker" "MaxItems") WriteResult(details::write_tag_page);
+    IAM TagPolicy Policy ("PolicyArn" "Tags") BuildCommand(details::update_tags_command);
+    IAM UntagPolicy Policy ("PolicyArn" "TagKeys") BuildCommand(details::update_tags_command);
+    IAM ListPolicyTags Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(details::write_tag_page);
 
     IAM GetAccountSummary Account () WriteResult(account::get_account_summary);
 
     IAM CreateOpenIDConnectProvider New[Provider] ("Url" "ClientIDList" "ThumbprintList" "Tags") CreateEntity(providers::create_provider);
     IAM GetOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") WriteResult(providers::get_provider);
     IAM ListOpenIDConnectProviders Account () WriteResult(providers::list_providers);
-    IAM DeleteOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") BuildCommand(providers::delete_provider);
+    IAM DeleteOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") BuildCommand(providers::delete_provider_command);
     IAM AddClientIDToOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
         BuildCommand(providers::add_client_id);
     IAM RemoveClientIDFromOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
         BuildCommand(providers::remove_client_id);
     IAM UpdateOpenIDConnectProviderThumbprint Provider ("OpenIDConnectProviderArn" "ThumbprintList")
-        BuildCommand(providers::set_thumbprints);
-    IAM TagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "Tags") BuildCommand(details::update_tags);
-    IAM UntagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "TagKeys") BuildCommand(details::update_tags);
+        BuildCommand(providers::set_thumbprints_command);
+    IAM TagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "Tags") BuildCommand(details::update_tags_command);
+    IAM UntagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "TagKeys") BuildCommand(details::update_tags_command);
     IAM ListOpenIDConnectProviderTags Provider ("OpenIDConnectProviderArn" "Marker" "MaxItems")
-        WriteResult(details::list_tags);
+        WriteResult(details::write_tag_page);
 
     // Always empty. Clients call this before they delete a role.
     IAM ListInstanceProfilesForRole Role ("RoleName" "Marker" "MaxItems")

@@ -8,7 +8,7 @@
 //! Inline policy names and names in ARNs must match exactly.
 
 use cairn_gateway_admin_types::identities::NewUser;
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_core::identity::{ACCOUNT_ID, NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::XmlDocument;
@@ -28,7 +28,10 @@ pub(super) fn has_first_key(user: &UserRecord) -> bool {
 /// Handles `CreateUser`. The parameter `OwnBuckets`, which lets the user create and list buckets without a policy, is a
 /// Cairn extension.
 pub(super) fn create_user(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let mut user = new_user(NewUser { name: input.name_param("UserName")?.to_owned(), ..NewUser::default() })?;
+    let mut user = new_user_with_random_keys(NewUser {
+        name: input.required_name_param("UserName")?.to_owned(),
+        ..NewUser::default()
+    })?;
     let placeholder = if input.bool_param("OwnBuckets")? { PLACEHOLDER_KEY_PREFIX } else { NO_OWN_BUCKETS_KEY_PREFIX };
     user.access_key = format!("{placeholder}{}", user.id);
     let (command, details) = details::create_entity_command(input, NewEntity::User(user.clone()))?;
@@ -69,7 +72,7 @@ pub(super) fn write_user_page(
 
 /// Handles `DeleteUser`. The user must have no additional access keys, policies or IAM groups; the first key is deleted
 /// with the user. The root group checks that the user has no buckets.
-pub(super) fn delete_user(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_user_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let user = input.requested_user()?;
     let rights = input.user_rights(user);
     let blockers = [
@@ -80,7 +83,7 @@ pub(super) fn delete_user(input: &IamCallInput<'_>) -> Result<RootCommand, S3Err
     ];
     match blockers.iter().find(|(blockers, _)| *blockers) {
         Some((_, remedy)) => {
-            Err(S3Error::with(Code::DeleteConflict, format!("Cannot delete entity, must {remedy} first.")))
+            Err(S3Error::with_message(Code::DeleteConflict, format!("Cannot delete entity, must {remedy} first.")))
         }
         // The root group repeats these checks, because the user may have changed since.
         None => Ok(RootCommand::RemoveBareUser { name: user.name.clone() }),
@@ -92,8 +95,8 @@ pub(super) fn get_caller_identity(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
-    document.text("Arn", input.caller.arn());
-    document.text("UserId", input.caller.aws_userid()).text("Account", ACCOUNT_ID);
+    document.text_element("Arn", input.caller.arn());
+    document.text_element("UserId", input.caller.aws_userid()).text_element("Account", ACCOUNT_ID);
     Ok(None)
 }
 
@@ -105,7 +108,7 @@ pub(super) fn write_empty_list(
     list: &'static str,
 ) -> Result<Option<RootCommand>, S3Error> {
     input.user_or_caller()?;
-    document.open(list).close().text("IsTruncated", "false");
+    document.open(list).close().text_element("IsTruncated", "false");
     Ok(None)
 }
 
@@ -113,5 +116,5 @@ pub(super) fn write_empty_list(
 pub(super) fn reject_login_profile(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let user = input.user_or_caller()?;
     let message = format!("Login Profile for User {} cannot be found.", user.name);
-    Err(S3Error::with(Code::NoSuchEntity, message))
+    Err(S3Error::with_message(Code::NoSuchEntity, message))
 }

@@ -71,7 +71,7 @@ pub(super) fn delete_policy_version(input: &IamCallInput<'_>) -> Result<RootComm
     let name = lookup::modifiable_policy_name(input)?.to_owned();
     let version = requested_version(input)?;
     match version.is_default {
-        true => Err(S3Error::with(Code::DeleteConflict, "Cannot delete the default version of a policy.")),
+        true => Err(S3Error::with_message(Code::DeleteConflict, "Cannot delete the default version of a policy.")),
         false => Ok(RootCommand::RemovePolicyVersion { name, version: version.number }),
     }
 }
@@ -90,7 +90,7 @@ fn all_versions<'a>(input: &IamCallInput<'a>) -> Result<Vec<PolicyVersionView<'a
 
 /// Returns the version that `VersionId` names.
 fn requested_version<'a>(input: &IamCallInput<'a>) -> Result<PolicyVersionView<'a>, S3Error> {
-    let id = input.name_param("VersionId")?;
+    let id = input.required_name_param("VersionId")?;
     all_versions(input)?
         .into_iter()
         .find(|version| format!("v{}", version.number) == id)
@@ -98,6 +98,8 @@ fn requested_version<'a>(input: &IamCallInput<'a>) -> Result<PolicyVersionView<'
 }
 
 fn write_version(document: &mut XmlDocument, version: &PolicyVersionView<'_>) {
-    document.text("VersionId", &format!("v{}", version.number)).display("IsDefaultVersion", version.is_default);
-    document.time("CreateDate", version.created_ms);
+    document
+        .text_element("VersionId", &format!("v{}", version.number))
+        .display_element("IsDefaultVersion", version.is_default);
+    document.time_element("CreateDate", version.created_ms);
 }

@@ -13,8 +13,8 @@ use cairn_gateway_protocol::xml::XmlDocument;
 use super::session::{SessionIdentity, StsSession, TemporaryCredentials};
 use super::tags::SessionTags;
 use super::{ldap, signer, web_identity};
-use crate::form::{list_members, validation_error};
-use crate::identities::validate_policy;
+use crate::form::{param_values_with_prefix, validation_error};
+use crate::identities::validated_policy_text;
 
 /// One hour, in seconds.
 pub(super) const HOUR_SECONDS: u64 = 3_600;
@@ -84,7 +84,8 @@ pub(crate) async fn issue_credentials(
     if let Some(text) = &requested.policy {
         gate::check_policy_text_level(text, PolicyKind::Session, gateway.cluster_level())?;
     }
-    let policy_arns: Vec<_> = list_members(params, "PolicyArns.member.").into_iter().map(str::to_owned).collect();
+    let policy_arns: Vec<_> =
+        param_values_with_prefix(params, "PolicyArns.member.").into_iter().map(str::to_owned).collect();
     if policy_arns.len() > MAX_POLICY_ARNS {
         return Err(validation_error(format!("A session can have at most {MAX_POLICY_ARNS} PolicyArns.")));
     }
@@ -111,17 +112,17 @@ pub(crate) async fn issue_credentials(
     check_subject_duration(gateway, sts_action, request, &session).await?;
     // Checked only after authorization, so that a rejected caller does not learn which policies exist.
     if gateway.users().find_policies_by_arn(&policy_arns).await?.is_none() {
-        return Err(S3Error::with(Code::MalformedPolicyDocument, "One of the PolicyArns does not exist."));
+        return Err(S3Error::with_message(Code::MalformedPolicyDocument, "One of the PolicyArns does not exist."));
     }
     session.extras.policy_arns = policy_arns;
     if let SessionIdentity::Subject { name, .. } = &session.acts {
         request.trail.record_subject(AuditSubject::User, name);
     }
-    let credentials = session.seal(&gateway.settings().keyring)?;
+    let credentials = session.seal_into_credentials(&gateway.settings().keyring)?;
     request.trail.record_subject(AuditSubject::AccessKey, &credentials.access_key);
     write_credentials(document, &credentials);
     if !matches!(sts_action, StsAction::GetSessionToken | StsAction::AssumeRoleWithLdapIdentity) {
-        document.display("PackedPolicySize", credentials.packed_size_percent());
+        document.display_element("PackedPolicySize", credentials.packed_size_percent());
     }
     tracing::info!(
         request_id = &*request.id,
@@ -181,9 +182,9 @@ async fn create_caller_session(
             "Session tags need a role of this account whose trust policy allows sts:TagSession.",
         ));
     }
-    let facts = [requested.duration_fact(default_seconds)];
+    let facts = [requested.duration_condition_entry(default_seconds)];
     gate::authorize_own_session_as(gateway, request, caller, action, requested.role_arn.unwrap_or("*"), &facts)?;
-    let mut seconds = requested.duration_seconds(default_seconds, max_seconds)?;
+    let mut seconds = requested.validated_duration_seconds(default_seconds, max_seconds)?;
     if caller.is_root() && matches!(sts_action, StsAction::GetSessionToken) {
         seconds = seconds.min(HOUR_SECONDS);
     }
@@ -191,7 +192,7 @@ async fn create_caller_session(
         let id = format!("{}:{}", caller.aws_userid(), requested.name.unwrap_or_default());
         write_assumed_role_user(document, &(caller.arn().to_owned(), id));
     }
-    signer::begin_session(signer, gateway, caller, SessionIdentity::User, requested.policy, seconds).await
+    signer::build_session_for_signer(signer, gateway, caller, SessionIdentity::User, requested.policy, seconds).await
 }
 
 /// Creates a session for a federated user, who gets the caller's permissions as far as the session policies allow.
@@ -210,16 +211,16 @@ async fn create_federated_session(
         return Err(access_denied("Cannot call GetFederationToken with session credentials"));
     }
     let (arn, id) = signer::federated_arn_and_id(name);
-    let mut facts = vec![requested.duration_fact(12 * HOUR_SECONDS)];
+    let mut facts = vec![requested.duration_condition_entry(12 * HOUR_SECONDS)];
     facts.extend(requested.tags.condition_facts());
     for action in requested.tags.required_actions("sts:GetFederationToken") {
         gate::authorize_federation_token(gateway, request, action, &arn, &facts)?;
     }
-    let seconds = requested.duration_seconds(12 * HOUR_SECONDS, 36 * HOUR_SECONDS)?;
+    let seconds = requested.validated_duration_seconds(12 * HOUR_SECONDS, 36 * HOUR_SECONDS)?;
     let seconds = if request.caller.is_root() { seconds.min(HOUR_SECONDS) } else { seconds };
-    document.open("FederatedUser").text("FederatedUserId", &id).text("Arn", &arn).close();
+    document.open("FederatedUser").text_element("FederatedUserId", &id).text_element("Arn", &arn).close();
     let identity = SessionIdentity::Federated { name: name.to_owned() };
-    Ok(signer::begin_session(signer, gateway, &request.caller, identity, requested.policy, seconds)
+    Ok(signer::build_session_for_signer(signer, gateway, &request.caller, identity, requested.policy, seconds)
         .await?
         .with_tags(requested.tags))
 }
@@ -241,9 +242,10 @@ async fn create_role_session(
     if caller.is_root() || caller.is_federated() {
         return Err(access_denied("Roles may not be assumed by root accounts or federated users."));
     }
-    let name = requested.session_name()?;
-    let role = requested.find_role(gateway, ACTION, caller.arn()).await?;
-    let mut facts = vec![("sts:rolesessionname".to_owned(), name.to_owned()), requested.duration_fact(HOUR_SECONDS)];
+    let name = requested.require_session_name()?;
+    let role = requested.find_role_or_deny(gateway, ACTION, caller.arn()).await?;
+    let mut facts =
+        vec![("sts:rolesessionname".to_owned(), name.to_owned()), requested.duration_condition_entry(HOUR_SECONDS)];
     facts.extend(external_id.map(|id| ("sts:externalid".to_owned(), id.to_owned())));
     let tags = requested.tags.with_inherited(
         &signer::unseal_signer_session(signer, gateway)?.map(|session| session.extras.tags).unwrap_or_default(),
@@ -254,10 +256,12 @@ async fn create_role_session(
     }
     // Role chaining is limited to one hour.
     let max_seconds = if caller.is_guest() { HOUR_SECONDS } else { role.max_session_seconds };
-    let seconds = requested.duration_seconds(HOUR_SECONDS, max_seconds)?;
+    let seconds = requested.validated_duration_seconds(HOUR_SECONDS, max_seconds)?;
     write_assumed_role_user(document, &signer::role_session_arn_and_id(&role.name, role.id, name));
     let identity = SessionIdentity::Role { name: role.name.clone(), id: role.id, session: name.to_owned() };
-    Ok(signer::begin_session(signer, gateway, caller, identity, requested.policy, seconds).await?.with_tags(tags))
+    Ok(signer::build_session_for_signer(signer, gateway, caller, identity, requested.policy, seconds)
+        .await?
+        .with_tags(tags))
 }
 
 fn is_valid_name(name: &str, max_len: usize) -> bool {
@@ -290,7 +294,7 @@ impl<'a> SessionRequest<'a> {
                     "A session policy can have at most {MAX_POLICY_LEN} characters."
                 )));
             }
-            Some(text) => Some(validate_policy(text.as_bytes(), PolicyKind::Session)?),
+            Some(text) => Some(validated_policy_text(text.as_bytes(), PolicyKind::Session)?),
             None => None,
         };
         let role_name = in_account.and_then(|rest| rest.strip_prefix(":role/")?.rsplit('/').next());
@@ -298,7 +302,7 @@ impl<'a> SessionRequest<'a> {
     }
 
     /// Finds the requested role. A missing role gives `AccessDenied`, so callers cannot tell whether it exists.
-    pub async fn find_role(
+    pub async fn find_role_or_deny(
         &self,
         gateway: &Gateway,
         action: &str,
@@ -315,17 +319,17 @@ impl<'a> SessionRequest<'a> {
     }
 
     /// Returns `RoleSessionName`, which role sessions require.
-    pub fn session_name(&self) -> Result<&'a str, S3Error> {
+    pub fn require_session_name(&self) -> Result<&'a str, S3Error> {
         self.name.ok_or_else(|| validation_error("The parameter RoleSessionName is required."))
     }
 
     /// Returns the condition key `sts:DurationSeconds`. It has a value even if the request has none, so that leaving
     /// out the parameter does not evade a Deny.
-    pub fn duration_fact(&self, default_seconds: u64) -> (String, String) {
+    pub fn duration_condition_entry(&self, default_seconds: u64) -> (String, String) {
         (gate::SESSION_DURATION_KEY.to_owned(), self.seconds.unwrap_or(default_seconds).to_string())
     }
 
-    pub fn duration_seconds(&self, default_seconds: u64, max_seconds: u64) -> Result<u64, S3Error> {
+    pub fn validated_duration_seconds(&self, default_seconds: u64, max_seconds: u64) -> Result<u64, S3Error> {
         match self.seconds.unwrap_or(default_seconds.min(max_seconds)) {
             seconds if (MIN_SESSION_SECONDS..=max_seconds).contains(&seconds) => Ok(seconds),
             _ => Err(validation_error(format!(
@@ -337,15 +341,18 @@ impl<'a> SessionRequest<'a> {
 
 /// Writes the `AssumedRoleUser` element: the ARN and ID of the session's identity.
 pub(super) fn write_assumed_role_user(document: &mut XmlDocument, (arn, id): &(String, String)) {
-    document.open("AssumedRoleUser").text("AssumedRoleId", id).text("Arn", arn).close();
+    document.open("AssumedRoleUser").text_element("AssumedRoleId", id).text_element("Arn", arn).close();
 }
 
 fn write_credentials(document: &mut XmlDocument, credentials: &TemporaryCredentials) {
     document
         .open("Credentials")
-        .text("AccessKeyId", &credentials.access_key)
-        .text("SecretAccessKey", &credentials.secret_key);
-    document.text("SessionToken", &credentials.token).time("Expiration", credentials.expires_ms).close();
+        .text_element("AccessKeyId", &credentials.access_key)
+        .text_element("SecretAccessKey", &credentials.secret_key);
+    document
+        .text_element("SessionToken", &credentials.token)
+        .time_element("Expiration", credentials.expires_ms)
+        .close();
 }
 
 pub(super) fn optional_param<'a>(params: &'a RequestParams, name: &str) -> Option<&'a str> {
@@ -353,5 +360,5 @@ pub(super) fn optional_param<'a>(params: &'a RequestParams, name: &str) -> Optio
 }
 
 fn access_denied(message: impl Into<String>) -> S3Error {
-    S3Error::with(Code::AccessDenied, message)
+    S3Error::with_message(Code::AccessDenied, message)
 }

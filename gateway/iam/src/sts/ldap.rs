@@ -45,10 +45,10 @@ pub(super) async fn create_ldap_session(
     document: &mut XmlDocument,
 ) -> Result<StsSession, S3Error> {
     let Some(directory) = &gateway.settings().directory else {
-        return Err(S3Error::with(Code::NotImplemented, "No LDAP directory is configured; see --ldap-url."));
+        return Err(S3Error::with_message(Code::NotImplemented, "No LDAP directory is configured; see --ldap-url."));
     };
     if !gate::is_transport_confidential(gateway, request) {
-        return Err(S3Error::with(Code::AccessDenied, "A password must be sent over a secure connection."));
+        return Err(S3Error::with_message(Code::AccessDenied, "A password must be sent over a secure connection."));
     }
     let credential = |name| {
         optional_param(params, name)
@@ -57,7 +57,7 @@ pub(super) async fn create_ldap_session(
     let (name, password) = credential("LDAPUsername").zip(credential("LDAPPassword")).ok_or_else(|| {
         validation_error(format!("LDAPUsername or LDAPPassword is missing, or longer than {MAX_CREDENTIAL_LEN} bytes."))
     })?;
-    let seconds = requested.duration_seconds(HOUR_SECONDS, 12 * HOUR_SECONDS)?;
+    let seconds = requested.validated_duration_seconds(HOUR_SECONDS, 12 * HOUR_SECONDS)?;
     let trusted = &gateway.settings().trusted_proxies;
     let client_address =
         request.peer.map(|peer| client_limit_key(ClientOrigin::resolve(peer, &request.headers, trusted).address));
@@ -75,13 +75,13 @@ pub(super) async fn create_ldap_session(
             Ok(Some(person)) => person,
             // An unknown user and a wrong password get the same error.
             Ok(None) => {
-                return Err(S3Error::with(Code::AccessDenied, "The LDAP user name or password is incorrect."));
+                return Err(S3Error::with_message(Code::AccessDenied, "The LDAP user name or password is incorrect."));
             }
             Err(LdapLoginError::Refused(error)) => return Err(error),
             Err(LdapLoginError::Directory { step, error }) => {
                 tracing::warn!(step, error, "an LDAP request failed");
                 let message = format!("The LDAP request failed at the step {step:?}. The server's log has the cause.");
-                return Err(S3Error::with(Code::IDPCommunicationError, message));
+                return Err(S3Error::with_message(Code::IDPCommunicationError, message));
             }
         };
     if groups.is_empty() {
@@ -90,13 +90,13 @@ pub(super) async fn create_ldap_session(
              --ldap-group-filter, and that --ldap-bind-dn may read the groups.",
             directory.group_base
         );
-        return Err(S3Error::with(Code::AccessDenied, message));
+        return Err(S3Error::with_message(Code::AccessDenied, message));
     }
     let names: Vec<_> = groups.iter().map(|group| policy_name_for_group(group)).collect();
     let (rights, policies) = gateway.users().resolve_named_policies(&names).await?;
     if policies.is_empty() || policies.len() > MAX_POLICIES {
         let message = format!("{dn} must be in 1 to {MAX_POLICIES} LDAP groups that have the name of a policy.");
-        return Err(S3Error::with(Code::AccessDenied, message));
+        return Err(S3Error::with_message(Code::AccessDenied, message));
     }
     write_assumed_role_user(document, &signer::federated_arn_and_id(&dn));
     let issuer = SessionIssuer::Provider { issuer: directory.server_url() };
@@ -115,5 +115,5 @@ fn unknown_user_name_error() -> S3Error {
     let message = "Your permissions depend on ldap:username, but your entry in the directory does not show this login \
                    name. Type it as the directory spells it, and let --ldap-bind-dn read the attributes in \
                    --ldap-user-filter.";
-    S3Error::with(Code::AccessDenied, message)
+    S3Error::with_message(Code::AccessDenied, message)
 }

@@ -17,7 +17,7 @@ use cairn_storage_base::types::now_ms;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
-use super::session::{SessionExtras, SessionIdentity, SessionIssuer, StsSession, seal_error};
+use super::session::{SessionExtras, SessionIdentity, SessionIssuer, StsSession, log_seal_error};
 use super::signer::{find_issuing_key, key_instance, resolve_issuer, resolve_signer};
 
 /// The maximum length of an encrypted login, in bytes. This much fits into four cookies.
@@ -57,7 +57,8 @@ impl ConsoleLogin {
     /// # Errors
     /// `AccessDenied`, which does not say whether there is such a key; `ServiceUnavailable`.
     pub async fn log_in_with_key(gateway: &Gateway, access_key: &str, secret_key: &str) -> Result<Self, S3Error> {
-        let wrong_credentials = || S3Error::with(Code::AccessDenied, "The access key or the secret key is wrong.");
+        let wrong_credentials =
+            || S3Error::with_message(Code::AccessDenied, "The access key or the secret key is wrong.");
         SignerCredentials::new(access_key, None).map_err(|_| wrong_credentials())?;
         let expires_ms = now_ms() + gateway.settings().console_options.session.as_secs() * 1_000;
         let login = Self {
@@ -106,11 +107,16 @@ impl ConsoleLogin {
     ///
     /// # Errors
     /// `InternalError` if there is no master key.
-    pub fn signer(&self, gateway: &Gateway) -> Result<SignerCredentials, S3Error> {
+    pub fn build_signer_credentials(&self, gateway: &Gateway) -> Result<SignerCredentials, S3Error> {
         if let SessionIssuer::Key { access_key, .. } = &self.by {
             return SignerCredentials::new(access_key, None);
         }
-        let temporary = self.guest.as_ref().ok_or(Code::InvalidToken)?.session().seal(&gateway.settings().keyring)?;
+        let temporary = self
+            .guest
+            .as_ref()
+            .ok_or(Code::InvalidToken)?
+            .session()
+            .seal_into_credentials(&gateway.settings().keyring)?;
         SignerCredentials::new(&temporary.access_key, Some(temporary.token))
     }
 
@@ -120,13 +126,13 @@ impl ConsoleLogin {
     /// `InternalError` if there is no master key; `PackedPolicyTooLarge` if the provider's claims make the login too
     /// large for the cookies.
     pub fn seal(&self, keyring: &Keyring) -> Result<String, S3Error> {
-        let plain = postcard::to_stdvec(self).map_err(|error| seal_error(&error))?;
-        let sealed = keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| seal_error(&error))?;
+        let plain = postcard::to_stdvec(self).map_err(|error| log_seal_error(&error))?;
+        let sealed = keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| log_seal_error(&error))?;
         if sealed.len() > MAX_SEALED_LEN { Err(Code::PackedPolicyTooLarge.into()) } else { Ok(sealed) }
     }
 
     /// Decrypts a login from the text of its cookie. Returns `None` if it is invalid or expired.
-    pub fn unseal(keyring: &Keyring, sealed: &str) -> Option<Self> {
+    pub fn unseal_if_unexpired(keyring: &Keyring, sealed: &str) -> Option<Self> {
         let plain = keyring.unseal_token(SEAL_PURPOSE, sealed).ok().filter(|_| sealed.len() <= MAX_SEALED_LEN)?;
         let (login, rest) = postcard::take_from_bytes::<Self>(&plain).ok()?;
         (rest.is_empty() && login.expires_ms > now_ms()).then_some(login)
@@ -144,7 +150,9 @@ impl ConsoleLogin {
         let Some(issuer_identity) = resolve_issuer(gateway, &self.by, None).await? else { return Ok(None) };
         let (caller, access_key) = match &self.by {
             SessionIssuer::Key { access_key, .. } => (issuer_identity, access_key.clone()),
-            _ => (resolve_signer(&self.signer(gateway)?, gateway).await?.caller.clone(), String::new()),
+            _ => {
+                (resolve_signer(&self.build_signer_credentials(gateway)?, gateway).await?.caller.clone(), String::new())
+            }
         };
         Ok((!gateway.revoked_logins().is_revoked(caller.id, self.login_id())).then_some((caller, access_key)))
     }
@@ -176,13 +184,13 @@ impl ConsoleLogin {
             }
         };
         let seconds = seconds.min(self.max_presign_seconds()).max(1);
-        let temporary = session.seal(&settings.keyring)?;
+        let temporary = session.seal_into_credentials(&settings.keyring)?;
         let separator = if request.raw_query.is_empty() { "" } else { "&" };
         let query = format!("{}{separator}X-Amz-Security-Token={}", request.raw_query, uri_encode(&temporary.token));
         let credentials =
             sign::SigningCredentials { access_key: &temporary.access_key, secret_key: &temporary.secret_key };
         let request = RequestToSign { raw_query: &query, ..*request };
-        Ok(sign::presign(&request, credentials, &SignatureRules::for_s3(&settings.region), now_ms(), seconds))
+        Ok(sign::presigned_query(&request, credentials, &SignatureRules::for_s3(&settings.region), now_ms(), seconds))
     }
 }
 
@@ -202,14 +210,14 @@ mod tests {
         let login = ConsoleLogin::log_in_with_key(&gateway, "KEYanna", "secret of anna").await.unwrap();
         let sealed = login.seal(keyring).unwrap();
         assert!(!sealed.contains("anna") && sealed.len() < MAX_SEALED_LEN);
-        let unsealed = ConsoleLogin::unseal(keyring, &sealed).unwrap();
+        let unsealed = ConsoleLogin::unseal_if_unexpired(keyring, &sealed).unwrap();
         assert_eq!(unsealed.resolve_caller(&gateway).await.unwrap().unwrap().0.name, "anna");
 
         let expired = ConsoleLogin { expires_ms: now_ms() - 1, ..login.clone() };
-        assert!(ConsoleLogin::unseal(keyring, &expired.seal(keyring).unwrap()).is_none(), "it has ended");
+        assert!(ConsoleLogin::unseal_if_unexpired(keyring, &expired.seal(keyring).unwrap()).is_none(), "it has ended");
         assert!(expired.resolve_caller(&gateway).await.unwrap().is_none());
-        assert!(ConsoleLogin::unseal(keyring, &sealed.replace(|_: char| true, "A")).is_none());
-        assert!(ConsoleLogin::unseal(keyring, "").is_none());
+        assert!(ConsoleLogin::unseal_if_unexpired(keyring, &sealed.replace(|_: char| true, "A")).is_none());
+        assert!(ConsoleLogin::unseal_if_unexpired(keyring, "").is_none());
 
         fake.0.lock().users[0].secret_key = "another".to_owned();
         gateway.refresh_users().await;
@@ -258,8 +266,8 @@ mod tests {
             None,
             900,
         )
-        .seal(keyring)
+        .seal_into_credentials(keyring)
         .unwrap();
-        assert!(ConsoleLogin::unseal(keyring, &temporary.token).is_none());
+        assert!(ConsoleLogin::unseal_if_unexpired(keyring, &temporary.token).is_none());
     }
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::session::seal_error;
+use super::session::log_seal_error;
 use super::{ConsoleLogin, web_identity};
 
 /// How long the user has to log in at the provider, in seconds.
@@ -67,7 +67,7 @@ impl OidcLoginAttempt {
 
     async fn begin_unboxed(gateway: &Gateway, redirect_uri: String, next: &str) -> Result<OidcRedirect, S3Error> {
         let (provider, client_id) = provider_and_client_id(gateway)?;
-        let (endpoint, _) = provider.login_endpoints().await.map_err(provider_error)?;
+        let (endpoint, _) = provider.discover_login_endpoints().await.map_err(log_provider_error)?;
         let [state, nonce, verifier] = rand::rng().random::<[[u8; 32]; 3]>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
         let settings = gateway.settings();
         let query = encode_form(&[
@@ -82,8 +82,8 @@ impl OidcLoginAttempt {
         ]);
         let expires_ms = now_ms() + OIDC_LOGIN_TIMEOUT_SECONDS * 1_000;
         let attempt = Self { state, nonce, verifier, redirect_uri, next: next.to_owned(), expires_ms };
-        let plain = postcard::to_stdvec(&attempt).map_err(|error| seal_error(&error))?;
-        let sealed = settings.keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| seal_error(&error))?;
+        let plain = postcard::to_stdvec(&attempt).map_err(|error| log_seal_error(&error))?;
+        let sealed = settings.keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| log_seal_error(&error))?;
         let url = format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' });
         Ok(OidcRedirect { url, sealed_attempt: sealed })
     }
@@ -102,13 +102,17 @@ impl OidcLoginAttempt {
     /// `IDPCommunicationError`, `InvalidIdentityToken`, `ExpiredTokenException`; `AccessDenied` if the token names no
     /// existing policy.
     #[inline(never)]
-    pub fn finish<'a>(&'a self, gateway: &'a Gateway, code: &'a str) -> BoxFuture<'a, Result<ConsoleLogin, S3Error>> {
-        Box::pin(self.finish_unboxed(gateway, code))
+    pub fn exchange_code_for_login<'a>(
+        &'a self,
+        gateway: &'a Gateway,
+        code: &'a str,
+    ) -> BoxFuture<'a, Result<ConsoleLogin, S3Error>> {
+        Box::pin(self.exchange_code_unboxed(gateway, code))
     }
 
-    async fn finish_unboxed(&self, gateway: &Gateway, code: &str) -> Result<ConsoleLogin, S3Error> {
+    async fn exchange_code_unboxed(&self, gateway: &Gateway, code: &str) -> Result<ConsoleLogin, S3Error> {
         let (provider, client_id) = provider_and_client_id(gateway)?;
-        let (_, endpoint) = provider.login_endpoints().await.map_err(provider_error)?;
+        let (_, endpoint) = provider.discover_login_endpoints().await.map_err(log_provider_error)?;
         let options = &gateway.settings().console_options;
         let mut form = vec![
             ("grant_type", "authorization_code"),
@@ -119,7 +123,7 @@ impl OidcLoginAttempt {
         let basic = options.oidc_secret.as_ref().map(|secret| (uri_encode(client_id), uri_encode(secret)));
         form.extend(basic.is_none().then_some(("client_id", client_id)));
         let tokens: TokenResponse =
-            fetch::post_form(&endpoint, basic, encode_form(&form)).await.map_err(provider_error)?;
+            fetch::post_form(&endpoint, basic, encode_form(&form)).await.map_err(log_provider_error)?;
         let claims = provider.verify_token(&tokens.id_token).await?;
         let is_for_this_client = claim_strings(&claims, "aud").any(|id| id == client_id)
             && claim_strings(&claims, "azp").all(|id| id == client_id);
@@ -142,7 +146,7 @@ fn encode_form(pairs: &[(&str, &str)]) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={}", uri_encode(value))).collect::<Vec<_>>().join("&")
 }
 
-fn provider_error(error: String) -> S3Error {
+fn log_provider_error(error: String) -> S3Error {
     tracing::warn!(error, "a login at the console failed at the identity provider");
     Code::IDPCommunicationError.into()
 }

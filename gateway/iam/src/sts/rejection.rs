@@ -44,7 +44,7 @@ pub fn record_rejected_credentials(signer: &SignerCredentials, gateway: &Gateway
     } else if let Some(AccessKeyStatus { owner, problem, .. }) = gateway.users().key_status(&signer.access_key) {
         trail.record_access_key(&signer.access_key);
         if let Some(problem) = problem {
-            trail.record_rejection(
+            trail.record_rejected_credentials(
                 RejectedCaller::from(&*owner),
                 format!("the access key {}", describe_key_problem(problem)),
             );
@@ -76,7 +76,7 @@ fn record_rejected_session(session: &StsSession, gateway: &Gateway, trail: &Audi
             caller.arn = federated_arn_and_id(name).0
         }
     }
-    trail.record_rejection(caller, cause);
+    trail.record_rejected_credentials(caller, cause);
 }
 
 fn describe_key_problem(problem: AccessKeyProblem) -> &'static str {
@@ -101,8 +101,9 @@ mod tests {
         let gateway = fake.gateway();
         gateway.refresh_users().await;
         let issuer = SessionIssuer::for_access_key("KEYanna", "secret of anna");
-        let expired =
-            StsSession::new(issuer, SessionIdentity::User, None, 0).seal(&test_gateway_settings().keyring).unwrap();
+        let expired = StsSession::new(issuer, SessionIdentity::User, None, 0)
+            .seal_into_credentials(&test_gateway_settings().keyring)
+            .unwrap();
         let signer = SignerCredentials::new(&expired.access_key, Some(expired.token)).unwrap();
         let trail = AuditLog::default().begin_traced_trail("id", None, &http::HeaderMap::new(), &[]);
         let error = resolve_and_record_signer(&signer, &gateway, &trail).await.err().unwrap();

@@ -177,16 +177,16 @@ impl StsSession {
     ///
     /// # Errors
     /// `InternalError` if there is no master key; `PackedPolicyTooLarge`.
-    pub fn seal(self, keyring: &Keyring) -> Result<TemporaryCredentials, S3Error> {
+    pub fn seal_into_credentials(self, keyring: &Keyring) -> Result<TemporaryCredentials, S3Error> {
         let (access_key, _) = generate_key_pair();
         let access_key =
             format!("{TEMPORARY_KEY_PREFIX}{}", access_key.get(TEMPORARY_KEY_PREFIX.len()..).unwrap_or_default());
-        let mut plain = postcard::to_stdvec(&self).map_err(|error| seal_error(&error))?;
+        let mut plain = postcard::to_stdvec(&self).map_err(|error| log_seal_error(&error))?;
         if self.extras != SessionExtras::default() {
-            plain = postcard::to_extend(&self.extras, plain).map_err(|error| seal_error(&error))?;
+            plain = postcard::to_extend(&self.extras, plain).map_err(|error| log_seal_error(&error))?;
         }
         let token =
-            keyring.seal_to_base64(&token_seal_purpose(&access_key), &plain).map_err(|error| seal_error(&error))?;
+            keyring.seal_to_base64(&token_seal_purpose(&access_key), &plain).map_err(|error| log_seal_error(&error))?;
         if token.len() > MAX_TOKEN_LEN {
             return Err(Code::PackedPolicyTooLarge.into());
         }
@@ -220,7 +220,7 @@ impl StsSession {
     }
 }
 
-pub(super) fn seal_error(error: &dyn std::fmt::Display) -> S3Error {
+pub(super) fn log_seal_error(error: &dyn std::fmt::Display) -> S3Error {
     tracing::error!(%error, "failed to encrypt a session token or console login");
     Code::InternalError.into()
 }

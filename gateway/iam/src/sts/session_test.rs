@@ -16,7 +16,7 @@ fn error_code(unsealed: Result<StsSession, S3Error>) -> Code {
 #[test]
 fn a_token_unseals_only_under_its_keyring_and_for_its_key() {
     let own_keyring = keyring("a master key of ours");
-    let credentials = sample_session().seal(&own_keyring).unwrap();
+    let credentials = sample_session().seal_into_credentials(&own_keyring).unwrap();
     let unsealed = StsSession::unseal(&own_keyring, &credentials.access_key, &credentials.token).unwrap();
     assert!(unsealed.secret_key == credentials.secret_key && unsealed.expires_ms == credentials.expires_ms);
     assert!(unsealed.by == sample_session().by && unsealed.policy.as_deref() == Some("{}"));
@@ -27,13 +27,13 @@ fn a_token_unseals_only_under_its_keyring_and_for_its_key() {
         Code::InvalidToken
     );
     assert_eq!(error_code(StsSession::unseal(&own_keyring, "ASIAOTHER", &credentials.token)), Code::InvalidToken);
-    assert_eq!(sample_session().seal(&Keyring::default()).err().unwrap().code, Code::InternalError);
+    assert_eq!(sample_session().seal_into_credentials(&Keyring::default()).err().unwrap().code, Code::InternalError);
 }
 
 #[test]
 fn a_session_ends_at_its_expiry_time() {
     let keys = keyring("a master key of ours");
-    let ended = StsSession { expires_ms: now_ms(), ..sample_session() }.seal(&keys).unwrap();
+    let ended = StsSession { expires_ms: now_ms(), ..sample_session() }.seal_into_credentials(&keys).unwrap();
     assert_eq!(error_code(StsSession::unseal(&keys, &ended.access_key, &ended.token)), Code::ExpiredToken);
 }
 
@@ -48,7 +48,7 @@ fn the_token_of_the_largest_session_is_accepted() {
         facts: vec![(text(2 << 10), text(2 << 10))],
         ..sample_session()
     };
-    let credentials = longest.seal(&keys).unwrap();
+    let credentials = longest.seal_into_credentials(&keys).unwrap();
     assert!(
         StsSession::unseal(&keys, &credentials.access_key, &credentials.token).is_ok(),
         "{} bytes",
@@ -61,7 +61,7 @@ fn a_bound_session_belongs_to_one_user_and_one_creation_of_its_key() {
     let keys = keyring("a master key of ours");
     // The root group's clock is ahead of the gateway's.
     let key = KeyInstance { user: UserId([1; 16]), created_ms: now_ms() + 60_000 };
-    let credentials = sample_session().bind_to_key(key).seal(&keys).unwrap();
+    let credentials = sample_session().bind_to_key(key).seal_into_credentials(&keys).unwrap();
     let unsealed = StsSession::unseal(&keys, &credentials.access_key, &credentials.token).unwrap();
     assert!(unsealed.was_issued_to(key));
     assert!(!unsealed.was_issued_to(KeyInstance { user: UserId([2; 16]), ..key }));

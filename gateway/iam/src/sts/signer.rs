@@ -41,7 +41,7 @@ pub async fn resolve_signer(signer: &SignerCredentials, gateway: &Gateway) -> Re
 ///
 /// # Errors
 /// `InvalidAccessKeyId` if the access key was removed or replaced after the request was authenticated.
-pub(super) async fn begin_session(
+pub(super) async fn build_session_for_signer(
     signer: &SignerCredentials,
     gateway: &Gateway,
     caller: &CallerIdentity,
@@ -73,7 +73,7 @@ pub(super) async fn begin_session(
 }
 
 fn unknown_key_error(signer: &SignerCredentials) -> S3Error {
-    S3Error::new(Code::InvalidAccessKeyId).detail("AWSAccessKeyId", &signer.access_key)
+    S3Error::new(Code::InvalidAccessKeyId).with_detail("AWSAccessKeyId", &signer.access_key)
 }
 
 pub(super) fn unseal_signer_session(
@@ -136,9 +136,12 @@ pub(super) async fn resolve_session_identity(
     facts.push(("aws:tokenissuetime".to_owned(), format_iso_8601(session.began_ms)));
     let provider = match &session.by {
         SessionIssuer::Key { .. } => None,
-        SessionIssuer::Provider { issuer } => {
-            gateway.settings().oidc.as_ref().filter(|oidc| oidc.issuer == *issuer).map(|oidc| oidc.provider_name())
-        }
+        SessionIssuer::Provider { issuer } => gateway
+            .settings()
+            .oidc
+            .as_ref()
+            .filter(|oidc| oidc.issuer == *issuer)
+            .map(|oidc| oidc.issuer_without_scheme()),
         SessionIssuer::IamProvider { name, .. } => Some(name.as_str()),
     };
     let provider = provider.map(|name| {
@@ -168,7 +171,7 @@ pub(super) async fn resolve_session_identity(
             let session_context = identity::CallerSession { parent: role.arn(), ..session_context };
             Some(
                 CallerIdentity::new_guest(
-                    &*users.root_user().await?,
+                    &*users.look_up_root_user().await?,
                     *id,
                     arn,
                     user_id,
@@ -182,7 +185,14 @@ pub(super) async fn resolve_session_identity(
             let (rights, _): (IdentityPolicies, _) = users.resolve_named_policies(policies).await?;
             let id = UserId(short_digest(&format!("subject {name}")));
             let (arn, user_id) = federated_arn_and_id(name);
-            Some(CallerIdentity::new_guest(&*users.root_user().await?, id, arn, user_id, rights, session_context))
+            Some(CallerIdentity::new_guest(
+                &*users.look_up_root_user().await?,
+                id,
+                arn,
+                user_id,
+                rights,
+                session_context,
+            ))
         }
     })
 }

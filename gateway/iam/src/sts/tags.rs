@@ -10,7 +10,7 @@ use cairn_storage_api::meta::record::IamEntityKind;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::form::{check_tags, list_members, read_tags};
+use crate::form::{check_tags, param_values_with_prefix, parse_tags_param};
 
 /// The token claim that holds the session tags. It is also the prefix of the claims in the flattened form, which has
 /// one claim per tag.
@@ -29,7 +29,7 @@ impl SessionTags {
         check_tags(&all, IamEntityKind::Role).map_err(to_sts_error)?;
         let keys = || all.iter().map(|(key, _)| key);
         if !transitive.iter().all(|name| keys().any(|key| key.eq_ignore_ascii_case(name))) {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::InvalidParameterValue,
                 "Each transitive tag key must match a session tag.",
             ));
@@ -42,8 +42,8 @@ impl SessionTags {
     /// Parses and validates the parameters `Tags` and `TransitiveTagKeys`.
     pub fn from_params(params: &RequestParams) -> Result<Self, S3Error> {
         Self::new(
-            read_tags(params, IamEntityKind::Role).map_err(to_sts_error)?,
-            &list_members(params, "TransitiveTagKeys.member."),
+            parse_tags_param(params, IamEntityKind::Role).map_err(to_sts_error)?,
+            &param_values_with_prefix(params, "TransitiveTagKeys.member."),
         )
     }
 
@@ -93,7 +93,7 @@ impl SessionTags {
 /// Maps an IAM error to its STS equivalent.
 fn to_sts_error(error: S3Error) -> S3Error {
     let code = if error.code == Code::InvalidInput { Code::InvalidParameterValue } else { Code::ValidationError };
-    S3Error::with(code, error.message())
+    S3Error::with_message(code, error.message())
 }
 
 fn as_list(value: &Value) -> &[Value] {

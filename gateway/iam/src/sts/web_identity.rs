@@ -53,7 +53,7 @@ pub(super) async fn create_web_identity_session(
     let audience = if provider.fence.is_some() && claims.contains_key("azp") { "azp" } else { "aud" };
     let is_client = |id: &str| provider.settings.client_ids.iter().any(|client_id| client_id == id);
     if provider.fence.is_some() && !claim_strings(&claims, audience).any(is_client) {
-        return Err(S3Error::with(Code::InvalidIdentityToken, "Incorrect token audience"));
+        return Err(S3Error::with_message(Code::InvalidIdentityToken, "Incorrect token audience"));
     }
     let tags = parse_session_tags(&claims)?;
     let subject = parse_subject(&claims)?;
@@ -62,9 +62,10 @@ pub(super) async fn create_web_identity_session(
             record.name.as_str(),
             SessionIssuer::IamProvider { name: record.name.clone(), created_ms: record.created_ms },
         ),
-        None => {
-            (provider.settings.provider_name(), SessionIssuer::Provider { issuer: provider.settings.issuer.clone() })
-        }
+        None => (
+            provider.settings.issuer_without_scheme(),
+            SessionIssuer::Provider { issuer: provider.settings.issuer.clone() },
+        ),
     };
     let arn = identity::entity_arn(IamEntityKind::Provider, "/", issuer);
     // `jwt:sub` does not identify the issuer, so policies that test it refer to the operator's provider.
@@ -73,10 +74,12 @@ pub(super) async fn create_web_identity_session(
     };
     let (session_identity, facts, seconds) = match requested.role_name {
         Some(_) => {
-            let name = requested.session_name()?;
-            let role = requested.find_role(gateway, ACTION, request.caller.arn()).await?;
-            let mut facts =
-                vec![("sts:rolesessionname".to_owned(), name.to_owned()), requested.duration_fact(HOUR_SECONDS)];
+            let name = requested.require_session_name()?;
+            let role = requested.find_role_or_deny(gateway, ACTION, request.caller.arn()).await?;
+            let mut facts = vec![
+                ("sts:rolesessionname".to_owned(), name.to_owned()),
+                requested.duration_condition_entry(HOUR_SECONDS),
+            ];
             for (key, claim) in [("aud", audience), ("oaud", "aud"), ("azp", "azp"), ("sub", "sub")] {
                 facts.extend(claim_strings(&claims, claim).map(|value| (format!("{issuer}:{key}"), value.to_owned())));
             }
@@ -91,12 +94,12 @@ pub(super) async fn create_web_identity_session(
             (
                 session_identity,
                 claim_facts(&role.rights.user)?,
-                requested.duration_seconds(HOUR_SECONDS, role.max_session_seconds)?,
+                requested.validated_duration_seconds(HOUR_SECONDS, role.max_session_seconds)?,
             )
         }
         // Otherwise anyone who may create a provider could obtain any policy.
         None if provider.fence.is_some() => {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::AccessDenied,
                 "Tokens of this provider need a role that trusts the provider. Set RoleArn to such a role.",
             ));
@@ -105,11 +108,15 @@ pub(super) async fn create_web_identity_session(
             let (policies, names) = resolve_claimed_policies(gateway, &provider, &claims).await?;
             write_assumed_role_user(document, &signer::federated_arn_and_id(subject));
             let session_identity = SessionIdentity::Subject { name: subject.to_owned(), policies: names };
-            (session_identity, claim_facts(&policies)?, requested.duration_seconds(HOUR_SECONDS, 12 * HOUR_SECONDS)?)
+            (
+                session_identity,
+                claim_facts(&policies)?,
+                requested.validated_duration_seconds(HOUR_SECONDS, 12 * HOUR_SECONDS)?,
+            )
         }
     };
-    document.text("SubjectFromWebIdentityToken", subject).text("Provider", &arn);
-    document.text_opt("Audience", claim_strings(&claims, audience).next());
+    document.text_element("SubjectFromWebIdentityToken", subject).text_element("Provider", &arn);
+    document.optional_element("Audience", claim_strings(&claims, audience).next());
     Ok(StsSession {
         facts,
         ..StsSession::new(session_issuer, session_identity, requested.policy, seconds).with_tags(tags)
@@ -137,8 +144,9 @@ fn parse_session_tags(claims: &TokenClaims) -> Result<SessionTags, S3Error> {
     if withheld_claims(claims).any(|name| name.starts_with(TAGS_CLAIM)) {
         return Err(ClaimProblem::Withheld.to_login_error(TAGS_CLAIM));
     }
-    SessionTags::from_claims(claims)
-        .ok_or_else(|| S3Error::with(Code::InvalidIdentityToken, "The session tags of the token are not valid."))
+    SessionTags::from_claims(claims).ok_or_else(|| {
+        S3Error::with_message(Code::InvalidIdentityToken, "The session tags of the token are not valid.")
+    })
 }
 
 fn parse_subject(claims: &TokenClaims) -> Result<&str, S3Error> {
@@ -171,5 +179,5 @@ async fn resolve_claimed_policies(
         (true, _) => format!("The claim {claim:?} of the token names no existing policy."),
         (_, true) => format!("The claim {claim:?} of the token names more than {MAX_POLICIES} policies."),
     };
-    Err(S3Error::with(Code::AccessDenied, problem))
+    Err(S3Error::with_message(Code::AccessDenied, problem))
 }

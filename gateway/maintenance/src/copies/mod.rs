@@ -120,7 +120,7 @@ async fn query_piece_states(
     verify: bool,
     bad_blocks: &mut BadBlocks,
 ) -> HashMap<(DiskId, ChunkId), PieceState> {
-    let mut states = stat_pieces(client, pairs).await;
+    let mut states = fetch_piece_states(client, pairs).await;
     if verify {
         let exists = |state: &PieceState| matches!(state, PieceState::Whole | PieceState::Corrupt);
         let existing: Vec<_> = states.iter().filter(|(_, (state, _))| exists(state)).map(|(place, _)| *place).collect();
@@ -129,7 +129,7 @@ async fn query_piece_states(
         // The disks now know which blocks are bad.
         let corrupt =
             verified.iter().filter(|(_, state)| *state == PieceState::Corrupt).map(|(place, _)| *place).collect();
-        let masks = stat_pieces(client, corrupt).await;
+        let masks = fetch_piece_states(client, corrupt).await;
         for (place, state) in verified {
             states.insert(place, (state, masks.get(&place).and_then(|(_, mask)| *mask)));
         }
@@ -143,7 +143,7 @@ async fn query_piece_states(
 }
 
 /// Queries the disks for each copy's recorded state and, if the copy is corrupt, its bad blocks. Reads no chunk data.
-async fn stat_pieces(
+async fn fetch_piece_states(
     client: &Client,
     pairs: Vec<(DiskId, ChunkId)>,
 ) -> HashMap<(DiskId, ChunkId), (PieceState, Option<u128>)> {
@@ -154,7 +154,7 @@ async fn stat_pieces(
     let disks = by_disk.into_iter().map(|(disk, chunks)| async move {
         let mut states = Vec::with_capacity(chunks.len());
         for batch in chunks.chunks(PIECES_PER_CALL) {
-            let Some(more) = stat_pieces_on_disk(client, disk, batch).await else { break };
+            let Some(more) = query_piece_states_on_disk(client, disk, batch).await else { break };
             states.extend(more);
         }
         states.resize(chunks.len(), (PieceState::Unreachable, None));
@@ -163,12 +163,12 @@ async fn stat_pieces(
     join_all(disks).await.into_iter().flatten().collect()
 }
 
-async fn stat_pieces_on_disk(
+async fn query_piece_states_on_disk(
     client: &Client,
     disk: DiskId,
     chunks: &[ChunkId],
 ) -> Option<Vec<(PieceState, Option<u128>)>> {
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk))?;
+    let service = client.repair_service(disk).filter(|_| client.is_up(disk))?;
     // In this order a copy that is repaired meanwhile appears in at least one of the two responses.
     let damaged = service.damaged(chunks.to_vec()).await.ok().filter(|entries| entries.len() == chunks.len())?;
     let stats = service.stat(chunks.to_vec()).await.ok().filter(|entries| entries.len() == chunks.len())?;

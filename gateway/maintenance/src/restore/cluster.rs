@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use cairn_gateway_admin_types::backup::RestoreCheckPage;
 use cairn_gateway_admin_types::chunks::PieceState;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, GroupId};
@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 
 use crate::{copies, fsck};
 
-/// The number of chunks that [`check_chunks`] examines.
+/// The number of chunks that [`fsck_chunk_page`] examines.
 const PAGE_SIZE: u32 = 1_000;
 
 /// Checks the chunks with hashes above `after` as fsck does, without reading them. With `repair`, queues the incomplete
@@ -22,16 +22,16 @@ const PAGE_SIZE: u32 = 1_000;
 /// # Errors
 /// `after` is not a hash, or the group does not respond.
 #[inline(never)]
-pub fn check_chunks<'a>(
+pub fn fsck_chunk_page<'a>(
     client: &'a Client,
     group: GroupId,
     after: Option<&'a str>,
     repair: bool,
 ) -> BoxFuture<'a, Result<RestoreCheckPage, S3Error>> {
-    Box::pin(check_chunks_unboxed(client, group, after, repair))
+    Box::pin(fsck_chunk_page_unboxed(client, group, after, repair))
 }
 
-async fn check_chunks_unboxed(
+async fn fsck_chunk_page_unboxed(
     client: &Client,
     group: GroupId,
     after: Option<&str>,
@@ -67,7 +67,7 @@ async fn check_chunks_unboxed(
         // Repair would drop the entry of a chunk that is still awaited.
         restore::stop_awaiting_chunks(client, group, incomplete.clone()).await?;
         let command = Command::QueueRepair { hashes: incomplete.clone(), known: Vec::new() };
-        client.submit(group, command).await?.map_err(unexpected_rejection)?;
+        client.submit(group, command).await?.map_err(log_unexpected_rejection)?;
     }
     let (degraded, incomplete) = incomplete.into_iter().partition(|hash| recoverable.contains(hash));
     let to_ids = |hashes: Vec<_>| hashes.into_iter().map(|hash| ChunkId { group, hash }.to_string()).collect();
@@ -78,7 +78,7 @@ async fn check_chunks_unboxed(
 ///
 /// # Errors
 /// A group does not respond.
-pub async fn end_restore(client: &Client) -> Result<(), S3Error> {
+pub async fn clear_unfinished_restore(client: &Client) -> Result<(), S3Error> {
     if let Some(restore) = restore::end_restore(client).await? {
         tracing::info!(backup = restore.backup, "the restore of the cluster ended");
     }
@@ -87,6 +87,6 @@ pub async fn end_restore(client: &Client) -> Result<(), S3Error> {
 
 /// Parses a chunk's hash from hexadecimal digits.
 pub fn parse_hash(text: &str) -> Result<[u8; 32], S3Error> {
-    let invalid = |_| S3Error::with(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits.");
+    let invalid = |_| S3Error::with_message(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits.");
     hex::FromHex::from_hex(text).map_err(invalid)
 }

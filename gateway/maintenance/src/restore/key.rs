@@ -17,10 +17,10 @@ const WRAPPED_KEY_PURPOSE: &str = "master key of a backup";
 pub fn agree_on_transport_key(keyring: &Keyring, request: &KeyAgreementRequest) -> Result<AgreedKey, S3Error> {
     let transport_key = Zeroizing::new(rand::random::<[u8; 32]>());
     let (public_key, sealed) = seal_to_public_key(&request.public_key, &*transport_key)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, "The public key is not a valid X25519 key."))?;
-    let ticket = keyring
-        .seal(TICKET_PURPOSE, &*transport_key)
-        .map_err(|error| S3Error::with(Code::ServiceUnavailable, format!("The master key cannot be used: {error}.")))?;
+        .map_err(|_| S3Error::with_message(Code::InvalidArgument, "The public key is not a valid X25519 key."))?;
+    let ticket = keyring.seal(TICKET_PURPOSE, &*transport_key).map_err(|error| {
+        S3Error::with_message(Code::ServiceUnavailable, format!("The master key cannot be used: {error}."))
+    })?;
     Ok(AgreedKey { public_key, sealed, ticket })
 }
 

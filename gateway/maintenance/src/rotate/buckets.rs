@@ -1,7 +1,7 @@
 //! Reseals (re-encrypts) the buckets' encryption keys, each stored as a bucket setting, that are sealed under a master
 //! key other than this gateway's first (current) one.
 
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_gateway_sse::key_check::{StoredBucketKeys, fetch_bucket_keys};
 use cairn_gateway_sse::{ResealedBucketKeys, reseal_keys_of_bucket};
 use cairn_storage_api::client::Client;
@@ -45,7 +45,7 @@ pub async fn reseal_bucket_keys(
             let Some(StoredBucketKeys { epoch, sealed_keys: old }) = key else { continue };
             let ResealedBucketKeys { value, is_locked } = reseal_keys_of_bucket(keyring, bucket, &old, replaces_lost)
                 .map_err(|error| {
-                S3Error::with(Code::InternalError, format!("The bucket keys cannot be sealed: {error}."))
+                S3Error::with_message(Code::InternalError, format!("The bucket keys cannot be sealed: {error}."))
             })?;
             if is_locked {
                 batch.undecryptable.push(format!("bucket {bucket}"));
@@ -64,7 +64,7 @@ pub async fn reseal_bucket_keys(
                 Ok(_) => batch.resealed_count += 1,
                 // A bucket that was just deleted may be retained, and then still needs its key.
                 Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => batch.has_more = true,
-                Err(rejection) => return Err(unexpected_rejection(rejection)),
+                Err(rejection) => return Err(log_unexpected_rejection(rejection)),
             }
         }
     }

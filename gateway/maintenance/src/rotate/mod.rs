@@ -6,7 +6,7 @@ mod buckets;
 use cairn_gateway_admin_types::identities::RotationBatch;
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_state};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::ResealedSecret;
 use cairn_storage_api::meta::query::UserTable;
@@ -66,7 +66,7 @@ pub async fn rotate_master_key(
              starts with #. Move that line to the end, where it still decrypts. If it was meant as the new key, put one \
              that does not start with # first. Then restart all processes and rotate again."
         );
-        return Err(S3Error::with(Code::InvalidRequest, message));
+        return Err(S3Error::with_message(Code::InvalidRequest, message));
     }
     let batch = reseal_batch(gateway.client(pass), &gateway.settings().keyring, replaces_lost).await;
     if !matches!(batch, Ok(ResealedBatch { resealed_count: 0, .. })) {
@@ -86,12 +86,12 @@ pub async fn rotate_master_key(
 /// Re-encrypts one batch of users' secret keys and of bucket keys under the first master key of `keyring`.
 pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<ResealedBatch, S3Error> {
     let users = client.read(ROOT_GROUP, queries::UserTable { known: u64::MAX }).await?;
-    let (_, table) = users.ok_or_else(|| unexpected_state("UserTable"))?;
+    let (_, table) = users.ok_or_else(|| log_unexpected_state("UserTable"))?;
     let master_keys = keyring.clone();
     let planned = runtime::spawn_blocking(move || ResealPlan::new(*table, &master_keys)).await;
     let ResealPlan { resealed, undecryptable } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
         tracing::error!(%error, "failed to reseal secret keys");
-        S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
+        S3Error::with_message(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
     })?;
     let planned_count = resealed.len();
     let mut resealed_count = 0;
@@ -99,7 +99,7 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
         match client.submit(ROOT_GROUP, commands::SealAnew { secret_keys: part.to_vec() }).await? {
             Ok(count) => resealed_count += count as usize,
             Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),
-            Err(rejection) => return Err(unexpected_rejection(rejection)),
+            Err(rejection) => return Err(log_unexpected_rejection(rejection)),
         }
     }
     if resealed_count > 0 {

@@ -16,13 +16,13 @@ use http::Response;
 pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let status = if access.refresh_bucket().await?.abac { "Enabled" } else { "Disabled" };
     let mut document = XmlDocument::new("AbacStatus");
-    document.text("Status", status);
+    document.text_element("Status", status);
     Ok(document.into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketAbac.html>
 pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
-    let is_enabled = parse_abac_status(&request.read_document(access.gateway()).await?)?;
+    let is_enabled = parse_abac_status(&request.read_verified_body(access.gateway()).await?)?;
     let check = |bucket: &Bucket| if is_enabled { check_bucket_tags(&bucket.tags) } else { Ok(()) };
     access.set_bucket_setting(BucketSetting::Abac, is_enabled.then(Bytes::new), check).await?;
     Ok(Response::new(Body::empty()))
@@ -31,14 +31,14 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
 /// Fails if ABAC is enabled, because `s3:PutBucketTagging` must not be enough to change tags that control access.
 pub(super) fn require_abac_disabled(bucket: &Bucket) -> Result<(), S3Error> {
     let problem = "ABAC is enabled for this bucket: use TagResource and UntagResource to change its tags.";
-    if bucket.abac { Err(S3Error::with(Code::InvalidRequest, problem)) } else { Ok(()) }
+    if bucket.abac { Err(S3Error::with_message(Code::InvalidRequest, problem)) } else { Ok(()) }
 }
 
 fn parse_abac_status(document: &[u8]) -> Result<bool, S3Error> {
     XmlReader::new(document, "AbacStatus")?.parse_with(|reader| {
         let mut is_enabled = None;
-        while let Some(name) = reader.next_child()? {
-            match (name.as_str(), reader.read_text()?.as_str()) {
+        while let Some(name) = reader.enter_next_child()? {
+            match (name.as_str(), reader.read_text_and_leave()?.as_str()) {
                 ("Status", "Enabled") => set_once(&mut is_enabled, true)?,
                 ("Status", "Disabled") => set_once(&mut is_enabled, false)?,
                 _ => return Err(malformed_xml()),

@@ -17,12 +17,12 @@ const MAX_ID_LEN: usize = 64;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketInventoryConfiguration.html>
 pub async fn put(kind: &ConfigurationKind, access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
-    let root = kind.schema.parse(&request.read_document(access.gateway()).await?)?;
+    let root = kind.schema.parse(&request.read_verified_body(access.gateway()).await?)?;
     let id = configuration_id(&request);
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     if root.child_text("Id") != id || !is_plain || !(1..=MAX_ID_LEN).contains(&id.len()) {
         let problem = "The ID must be 1 to 64 letters, digits, '-', '_' or '.', and the same in the URL and the body.";
-        return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", "id"));
+        return Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", "id"));
     }
     if kind.setting == BucketSetting::Inventory {
         InventoryConfig::from_xml(&root)?.authorize_configuration(&access, &request).await?;
@@ -33,7 +33,7 @@ pub async fn put(kind: &ConfigurationKind, access: BucketAccess, mut request: Ga
         configurations.insert(id.to_owned(), StoredConfiguration { xml: xml.clone(), due_ms });
         Ok(())
     };
-    kind.update(&access, upsert).await?;
+    kind.update_with_retries(&access, upsert).await?;
     Ok(no_content())
 }
 
@@ -55,14 +55,14 @@ pub async fn list(kind: &ConfigurationKind, access: BucketAccess, request: Gatew
         kind.schema.write_into(&kind.schema.parse(configuration.xml.as_bytes())?, &mut document);
     }
     let next = remaining.keys().nth(PAGE_SIZE).map(String::as_str);
-    document.display("IsTruncated", next.is_some());
-    document.text_opt("ContinuationToken", token).text_opt("NextContinuationToken", next);
+    document.display_element("IsTruncated", next.is_some());
+    document.optional_element("ContinuationToken", token).optional_element("NextContinuationToken", next);
     Ok(document.into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteBucketInventoryConfiguration.html>
 pub async fn delete(kind: &ConfigurationKind, access: BucketAccess, request: GatewayRequest) -> HandlerResult {
-    kind.update(&access, |configurations| {
+    kind.update_with_retries(&access, |configurations| {
         configurations.remove(configuration_id(&request)).map(drop).ok_or(Code::NoSuchConfiguration.into())
     })
     .await?;

@@ -12,7 +12,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_protocol::acl::{self, EXACT_OWNER_HEADER, ObjectOwnership};
 pub use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
 use cairn_gateway_protocol::xml::CreateBucketConfiguration;
 use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
@@ -27,7 +27,7 @@ const MAX_ATTEMPTS: usize = 4;
 
 pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRequest) -> HandlerResult {
     if !bucket_name::is_valid(&request.bucket) {
-        return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", request.bucket));
+        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", request.bucket));
     }
     let ignores_acl = |ownership, acl: &acl::RequestedAcl| gateway.ignores_acl(ownership, acl);
     let mut requested =
@@ -36,7 +36,7 @@ pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRe
         gateway.check_grantees_exist(acl_grants).await?;
     }
     let mut configuration = {
-        let document = request.read_document(gateway).await?;
+        let document = request.read_verified_body(gateway).await?;
         CreateBucketConfiguration::parse(&document)?
     };
     requested.tags = TagSet::new(TaggedResource::Bucket, configuration.tags.take().unwrap_or_default())?;
@@ -48,7 +48,7 @@ pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRe
         &requested.tags,
         configuration.location_constraint.as_deref(),
     )?;
-    let region = resolve_region(gateway.settings(), configuration)?;
+    let region = validate_location_constraint(gateway.settings(), configuration)?;
     for attempt in 0..MAX_ATTEMPTS {
         requested.is_first_attempt = attempt == 0;
         if try_create_bucket(gateway, pass, &request, &region, &requested).await? {
@@ -81,7 +81,7 @@ async fn try_create_bucket(
             gateway.refresh_users().await;
             return Err(Code::AccessDenied.into());
         }
-        Err(rejection) => return Err(unexpected_rejection(rejection)),
+        Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     };
     create_and_activate(gateway, pass, entry, requested).await
 }
@@ -111,7 +111,9 @@ async fn handle_existing_name(
         // Never return 200 here: a client would apply its settings for a new bucket to another user's bucket.
         return Err(
             match !request.headers.contains_key(EXACT_OWNER_HEADER) && policy_allows_create_bucket(gateway, request)? {
-                true => S3Error::with(Code::BucketAlreadyOwnedByYou, "The bucket already exists in this account."),
+                true => {
+                    S3Error::with_message(Code::BucketAlreadyOwnedByYou, "The bucket already exists in this account.")
+                }
                 false => Code::BucketAlreadyExists.into(),
             },
         );
@@ -233,13 +235,13 @@ impl RequestedBucket {
             Some(name) => name.to_str().ok().and_then(ObjectOwnership::from_name).ok_or_else(|| {
                 let name = String::from_utf8_lossy(name.as_bytes());
                 let problem = format!("Invalid x-amz-object-ownership header: {name}");
-                S3Error::with(Code::InvalidArgument, problem)
-                    .detail("ArgumentName", "x-amz-object-ownership")
-                    .detail("ArgumentValue", name)
+                S3Error::with_message(Code::InvalidArgument, problem)
+                    .with_detail("ArgumentName", "x-amz-object-ownership")
+                    .with_detail("ArgumentValue", name)
             })?,
         };
         let acl = acl::RequestedAcl::from_headers(headers)?;
-        if !ownership.has_acls() && !acl.is_owner_only() && !ignores_acl(ownership, &acl) {
+        if !ownership.enables_acls() && !acl.is_owner_only() && !ignores_acl(ownership, &acl) {
             return Err(Code::InvalidBucketAclWithObjectOwnership.into());
         }
         let has_object_lock = match headers.get("x-amz-bucket-object-lock-enabled").map(HeaderValue::as_bytes) {
@@ -248,7 +250,7 @@ impl RequestedBucket {
             Some(text) if text.eq_ignore_ascii_case(b"true") => true,
             Some(_) => {
                 let name = "x-amz-bucket-object-lock-enabled";
-                return Err(S3Error::new(Code::InvalidArgument).detail("ArgumentName", name));
+                return Err(S3Error::new(Code::InvalidArgument).with_detail("ArgumentName", name));
             }
         };
         let has_explicit_ownership = headers.contains_key("x-amz-object-ownership");
@@ -275,17 +277,17 @@ impl RequestedBucket {
     fn encode_settings(&self, owner: UserId) -> Vec<(BucketSetting, Bytes)> {
         let acl_grants = match &self.acl {
             acl::RequestedAcl::Nothing => None,
-            acl::RequestedAcl::Canned(canned) => canned.to_acl(owner, owner).encode(owner),
-            acl::RequestedAcl::Grants(acl_grants) => acl_grants.encode(owner),
+            acl::RequestedAcl::Canned(canned) => canned.to_acl(owner, owner).encode_unless_default(owner),
+            acl::RequestedAcl::Grants(acl_grants) => acl_grants.encode_unless_default(owner),
         };
-        let acl_grants = acl_grants.filter(|_| self.ownership.has_acls());
+        let acl_grants = acl_grants.filter(|_| self.ownership.enables_acls());
         let versioning = Bytes::from_static(b"Enabled");
         let lock = Bytes::from_static(b"{}");
         let if_lock_enabled = |value| self.has_object_lock.then_some(value);
         let values = [
-            self.ownership.encode(),
+            self.ownership.encode_unless_default(),
             acl_grants,
-            self.tags.encode(),
+            self.tags.encode_unless_empty(),
             if_lock_enabled(versioning),
             if_lock_enabled(lock),
         ];
@@ -311,7 +313,10 @@ impl RequestedBucket {
 
 /// Returns the new bucket's region, which is always the cluster's. If no region is configured, any location constraint
 /// is accepted.
-fn resolve_region(settings: &GatewaySettings, configuration: CreateBucketConfiguration) -> Result<String, S3Error> {
+fn validate_location_constraint(
+    settings: &GatewaySettings,
+    configuration: CreateBucketConfiguration,
+) -> Result<String, S3Error> {
     let cluster_region = settings.region.as_str();
     match configuration.location_constraint.as_deref() {
         None | Some("") => Ok(cluster_region.to_owned()),
@@ -319,7 +324,7 @@ fn resolve_region(settings: &GatewaySettings, configuration: CreateBucketConfigu
         Some("EU") if cluster_region == "eu-west-1" => Ok(cluster_region.to_owned()),
         Some(requested_region) if requested_region == cluster_region => Ok(cluster_region.to_owned()),
         Some(requested_region) => {
-            Err(S3Error::new(Code::InvalidLocationConstraint).detail("LocationConstraint", requested_region))
+            Err(S3Error::new(Code::InvalidLocationConstraint).with_detail("LocationConstraint", requested_region))
         }
     }
 }
@@ -352,14 +357,24 @@ mod tests {
             any_region: false,
             ..GatewaySettings::default()
         };
-        assert_eq!(resolve_region(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(), "us-east-1");
-        assert_eq!(resolve_region(&chosen("eu-west-1"), with_location_constraint("EU")).unwrap(), "eu-west-1");
-        assert_eq!(resolve_region(&chosen("eu-west-1"), with_location_constraint("eu-west-1")).unwrap(), "eu-west-1");
-        let error = resolve_region(&chosen("us-east-1"), with_location_constraint("eu-west-1")).unwrap_err();
+        assert_eq!(
+            validate_location_constraint(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(),
+            "us-east-1"
+        );
+        assert_eq!(
+            validate_location_constraint(&chosen("eu-west-1"), with_location_constraint("EU")).unwrap(),
+            "eu-west-1"
+        );
+        assert_eq!(
+            validate_location_constraint(&chosen("eu-west-1"), with_location_constraint("eu-west-1")).unwrap(),
+            "eu-west-1"
+        );
+        let error =
+            validate_location_constraint(&chosen("us-east-1"), with_location_constraint("eu-west-1")).unwrap_err();
         assert_eq!(error.code, Code::InvalidLocationConstraint);
         // No region is configured.
         assert_eq!(
-            resolve_region(&GatewaySettings::default(), with_location_constraint("eu-west-1")).unwrap(),
+            validate_location_constraint(&GatewaySettings::default(), with_location_constraint("eu-west-1")).unwrap(),
             "us-east-1"
         );
     }
@@ -416,7 +431,7 @@ mod tests {
         cluster.send("PUT", "/half", &[], "").await.unwrap();
         assert_eq!(activate(&cluster, &first).await, Err(Rejection::UnknownBucket));
         let response = cluster.send("GET", "/half?ownershipControls", &[], "").await.unwrap();
-        assert_eq!(response.xml_element("ObjectOwnership"), "BucketOwnerEnforced");
+        assert_eq!(response.xml_element_text("ObjectOwnership"), "BucketOwnerEnforced");
         let query = Query::Bucket { bucket: first.id };
         let abandoned_bucket = cluster.gateway.client(root_test_pass()).query(first.group, query).await.unwrap();
         assert_eq!(abandoned_bucket, QueryResponse::Bucket(None), "the abandoned bucket is gone");

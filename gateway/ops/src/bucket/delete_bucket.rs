@@ -3,7 +3,7 @@
 
 use cairn_gateway_core::gate::{BucketAccess, history};
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::meta::{Command, Rejection};
 
 use super::free_name_if_deleting;
@@ -12,10 +12,10 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
     let begin_deletion = |bucket| Command::SealBucket { bucket };
     match access.submit_command(begin_deletion).await {
-        Ok((entry, Ok(_))) => gateway.free_bucket_name(access.pass(), &entry).await?,
+        Ok((entry, Ok(_))) => gateway.free_bucket_name(access.authorized_pass(), &entry).await?,
         Ok((_, Err(Rejection::BucketNotEmpty))) => return Err(Code::BucketNotEmpty.into()),
         Ok((_, Err(Rejection::History(error)))) => return Err(history::to_s3_error(error)),
-        Ok((_, Err(rejection))) => return Err(unexpected_rejection(rejection)),
+        Ok((_, Err(rejection))) => return Err(log_unexpected_rejection(rejection)),
         Err(error) if error.code == Code::NoSuchBucket => resume_deletion(&access, error).await?,
         Err(error) => return Err(error),
     }
@@ -27,7 +27,7 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 async fn resume_deletion(access: &BucketAccess, no_such_bucket: S3Error) -> Result<(), S3Error> {
     // Authorize again: the name may belong to another user by now.
     let bucket = access.reload_and_authorize().await?;
-    if free_name_if_deleting(access.gateway(), access.pass(), &bucket.entry).await? {
+    if free_name_if_deleting(access.gateway(), access.authorized_pass(), &bucket.entry).await? {
         Ok(())
     } else {
         Err(no_such_bucket)

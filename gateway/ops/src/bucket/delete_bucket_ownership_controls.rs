@@ -10,6 +10,12 @@ use crate::no_content;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteBucketOwnershipControls.html>
 pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
-    access.set_bucket_setting(BucketSetting::OwnershipControls, ObjectOwnership::Unset.encode(), |_| Ok(())).await?;
+    access
+        .set_bucket_setting(
+            BucketSetting::OwnershipControls,
+            ObjectOwnership::Unset.encode_unless_default(),
+            |_| Ok(()),
+        )
+        .await?;
     Ok(no_content())
 }

@@ -21,7 +21,7 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketEncryption.html>
 pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let encryption = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         BucketEncryption::parse(&document)?
     };
     access.set_bucket_setting(BucketSetting::Encryption, Some(encryption.encode()?), |_| Ok(())).await?;

@@ -11,5 +11,6 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let bucket = access.refresh_bucket().await?;
     let owner = bucket.entry.owner;
     let owner_acl = Acl::owner_only(owner);
-    acl::acl_response(access.gateway(), owner, if bucket.ownership.has_acls() { &bucket.acl } else { &owner_acl }).await
+    acl::acl_response(access.gateway(), owner, if bucket.ownership.enables_acls() { &bucket.acl } else { &owner_acl })
+        .await
 }

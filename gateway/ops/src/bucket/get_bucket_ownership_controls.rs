@@ -10,6 +10,6 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let bucket = access.refresh_bucket().await?;
     let name = bucket.ownership.name().ok_or(Code::OwnershipControlsNotFoundError)?;
     let mut document = XmlDocument::new("OwnershipControls");
-    document.open("Rule").text("ObjectOwnership", name).close();
+    document.open("Rule").text_element("ObjectOwnership", name).close();
     Ok(document.into_response())
 }

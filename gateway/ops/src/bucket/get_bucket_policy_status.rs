@@ -9,8 +9,8 @@ use cairn_gateway_protocol::xml::XmlDocument;
 pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let bucket = access.refresh_bucket().await?;
     let is_ignored = bucket.block.is_some_and(|block| block.ignore_public_acls);
-    let by_acl = bucket.ownership.has_acls() && !is_ignored && bucket.acl.is_public();
+    let by_acl = bucket.ownership.enables_acls() && !is_ignored && bucket.acl.is_public();
     let mut document = XmlDocument::new("PolicyStatus");
-    document.display("IsPublic", bucket.is_public || by_acl);
+    document.display_element("IsPublic", bucket.is_public || by_acl);
     Ok(document.into_response())
 }

@@ -13,6 +13,6 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
         Versioning::Suspended => Some("Suspended"),
     };
     let mut document = XmlDocument::new("VersioningConfiguration");
-    document.text_opt("Status", status);
+    document.optional_element("Status", status);
     Ok(document.into_response())
 }

@@ -12,12 +12,12 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let bucket = access.refresh_bucket().await?;
     let lock = bucket.lock.as_ref().ok_or(Code::ObjectLockConfigurationNotFoundError)?;
     let mut document = XmlDocument::new("ObjectLockConfiguration");
-    document.text("ObjectLockEnabled", "Enabled");
+    document.text_element("ObjectLockEnabled", "Enabled");
     if let Some(default) = lock.default {
-        document.open("Rule").open("DefaultRetention").text("Mode", lock_mode_name(default.mode));
+        document.open("Rule").open("DefaultRetention").text_element("Mode", lock_mode_name(default.mode));
         match default.period {
-            RetentionPeriod::Days(days) => document.display("Days", days),
-            RetentionPeriod::Years(years) => document.display("Years", years),
+            RetentionPeriod::Days(days) => document.display_element("Days", days),
+            RetentionPeriod::Years(years) => document.display_element("Years", years),
         };
         document.close().close();
     }

@@ -10,9 +10,9 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let block = access.refresh_bucket().await?.block.ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
     let mut document = XmlDocument::new("PublicAccessBlockConfiguration");
     document
-        .display("BlockPublicAcls", block.block_public_acls)
-        .display("IgnorePublicAcls", block.ignore_public_acls)
-        .display("BlockPublicPolicy", block.block_public_policy)
-        .display("RestrictPublicBuckets", block.restrict_public_buckets);
+        .display_element("BlockPublicAcls", block.block_public_acls)
+        .display_element("IgnorePublicAcls", block.ignore_public_acls)
+        .display_element("BlockPublicPolicy", block.block_public_policy)
+        .display_element("RestrictPublicBuckets", block.restrict_public_buckets);
     Ok(document.into_response())
 }

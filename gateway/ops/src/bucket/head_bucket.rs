@@ -15,7 +15,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if let Ok(region) = HeaderValue::from_str(&record.region) {
         response.headers_mut().insert("x-amz-bucket-region", region);
     }
-    if lineage::is_requested(&access, &request.headers) {
+    if lineage::should_include_lineage(&access, &request.headers) {
         // This lets an import find out whether it may keep times before it writes anything.
         if replica::authorize_import(&access, &request).is_ok() {
             insert_header(response.headers_mut(), IMPORT_ALLOWED_HEADER, true);

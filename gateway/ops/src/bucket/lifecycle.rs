@@ -6,7 +6,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{read_lifecycle, write_lifecycle};
+use cairn_gateway_protocol::xml::{lifecycle_to_xml, parse_lifecycle_xml};
 use cairn_storage_api::meta::lifecycle::LifecycleRule;
 use cairn_storage_api::meta::record::BucketSetting;
 use http::{HeaderValue, Response};
@@ -31,7 +31,7 @@ fn with_min_size_header(mut response: Response<Body>, rules: &[LifecycleRule]) -
 pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     match access.refresh_bucket().await?.lifecycle.as_slice() {
         [] => Err(Code::NoSuchLifecycleConfiguration.into()),
-        rules => Ok(with_min_size_header(write_lifecycle(rules).into_response(), rules)),
+        rules => Ok(with_min_size_header(lifecycle_to_xml(rules).into_response(), rules)),
     }
 }
 
@@ -41,13 +41,15 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
         Some(value) if value == VARIES_BY_CLASS => true,
         Some(value) if value != ALL_CLASSES_128K => {
             let problem = format!("{MIN_SIZE_HEADER} must be {ALL_CLASSES_128K} or {VARIES_BY_CLASS}.");
-            return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", MIN_SIZE_HEADER));
+            return Err(
+                S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", MIN_SIZE_HEADER)
+            );
         }
         _ => false,
     };
     let mut rules = {
-        let document = request.read_document(access.gateway()).await?;
-        read_lifecycle(&document)?
+        let document = request.read_verified_body(access.gateway()).await?;
+        parse_lifecycle_xml(&document)?
     };
     if let Some(first) = rules.first_mut() {
         first.varies_by_storage_class = varies;

@@ -70,17 +70,17 @@ impl ListParams {
 
     /// Echoes the prefix, which S3 writes before the markers.
     pub(super) fn write_prefix(&self, document: &mut XmlDocument) {
-        document.encoded_text("Prefix", &self.prefix, self.encoding);
+        document.encoded_element("Prefix", &self.prefix, self.encoding);
     }
 
     /// Echoes the page size, the delimiter and the encoding, which S3 writes after the markers.
     pub(super) fn write_options(&self, document: &mut XmlDocument) {
-        document.display("MaxKeys", self.max_keys);
+        document.display_element("MaxKeys", self.max_keys);
         if let Some(delimiter) = &self.delimiter {
-            document.encoded_text("Delimiter", delimiter, self.encoding);
+            document.encoded_element("Delimiter", delimiter, self.encoding);
         }
         if self.encoding != KeyEncoding::Plain {
-            document.text("EncodingType", "url");
+            document.text_element("EncodingType", "url");
         }
     }
 }
@@ -95,9 +95,11 @@ pub fn parse_encoding_type(query: &RequestParams) -> Result<KeyEncoding, S3Error
     match query.get("encoding-type") {
         None | Some("") => Ok(KeyEncoding::Plain),
         Some(text) if text.eq_ignore_ascii_case("url") => Ok(KeyEncoding::Url),
-        Some(other) => Err(S3Error::with(Code::InvalidArgument, "Invalid Encoding Method specified in Request")
-            .detail("ArgumentName", "encoding-type")
-            .detail("ArgumentValue", other)),
+        Some(other) => {
+            Err(S3Error::with_message(Code::InvalidArgument, "Invalid Encoding Method specified in Request")
+                .with_detail("ArgumentName", "encoding-type")
+                .with_detail("ArgumentValue", other))
+        }
     }
 }
 
@@ -138,7 +140,7 @@ impl ObjectListPage {
         };
         let (_, queries::ListingPage { mut entries, more }) = access.query_bucket_group(query).await?;
         let bucket_state = access.loaded_bucket();
-        if !bucket_state.ownership.has_acls() {
+        if !bucket_state.ownership.enables_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
             for entry in &mut entries {
                 if let ListEntry::Key(_, record) = entry {
@@ -192,7 +194,7 @@ impl ObjectListPage {
         }
         for entry in &self.entries {
             if let ListEntry::CommonPrefix(prefix) = entry {
-                document.open("CommonPrefixes").encoded_text("Prefix", prefix, encoding).close();
+                document.open("CommonPrefixes").encoded_element("Prefix", prefix, encoding).close();
             }
         }
     }
@@ -208,7 +210,7 @@ impl OwnerNames {
         let mut owners = Self::default();
         for id in ids {
             if owners.display_name(id).is_none() {
-                owners.0.push((id, gateway.display_name(id).await?));
+                owners.0.push((id, gateway.look_up_display_name(id).await?));
             }
         }
         Ok(owners)
@@ -226,10 +228,10 @@ impl OwnerNames {
 
 /// Writes the XML elements that describe an object version in all listings, from `LastModified` to `Size`.
 pub fn write_version_fields(document: &mut XmlDocument, record: &VersionRecord) {
-    document.time("LastModified", record.modified_ms).etag("ETag", record.etag);
+    document.time_element("LastModified", record.modified_ms).etag_element("ETag", record.etag);
     if let Some(checksum) = &record.checksum {
-        document.static_text("ChecksumAlgorithm", checksum_name(checksum.algorithm));
-        document.static_text(
+        document.unescaped_element("ChecksumAlgorithm", checksum_name(checksum.algorithm));
+        document.unescaped_element(
             "ChecksumType",
             match checksum.kind {
                 ChecksumKind::FullObject => "FULL_OBJECT",
@@ -237,7 +239,7 @@ pub fn write_version_fields(document: &mut XmlDocument, record: &VersionRecord) 
             },
         );
     }
-    document.number("Size", record.size);
+    document.number_element("Size", record.size);
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ const SCAN_BATCH_SIZE: u32 = 1_000;
 pub async fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayRequest) -> HandlerResult {
     let limit = parse_max_buckets(&request.query)?;
     let after = match non_empty_param(&request.query, "continuation-token") {
-        Some(token) => match token::decode_token(&token)? {
+        Some(token) => match token::decode_continuation_token(&token)? {
             ListFrom::Start => None,
             ListFrom::AfterKey(name) | ListFrom::AfterPrefix(name) => Some(name),
         },
@@ -80,9 +80,9 @@ fn parse_max_buckets(query: &RequestParams) -> Result<u32, S3Error> {
         return Ok(MAX_BUCKETS);
     };
     text.parse().ok().filter(|count| (1..=MAX_BUCKETS).contains(count)).ok_or_else(|| {
-        S3Error::with(Code::InvalidArgument, "Argument max-buckets must be an integer between 1 and 10000")
-            .detail("ArgumentName", "max-buckets")
-            .detail("ArgumentValue", text)
+        S3Error::with_message(Code::InvalidArgument, "Argument max-buckets must be an integer between 1 and 10000")
+            .with_detail("ArgumentName", "max-buckets")
+            .with_detail("ArgumentValue", text)
     })
 }
 
@@ -98,14 +98,17 @@ fn build_document(
     write_user(&mut document, "Owner", caller.owner, &caller.display_name);
     document.open("Buckets");
     for entry in entries.iter().filter(|entry| region.as_ref().is_none_or(|region| *region == entry.region)) {
-        document.open("Bucket").text("Name", &entry.name).time("CreationDate", entry.created_ms);
-        document.text("BucketRegion", &entry.region).close();
+        document.open("Bucket").text_element("Name", &entry.name).time_element("CreationDate", entry.created_ms);
+        document.text_element("BucketRegion", &entry.region).close();
     }
     document.close();
     if let Some(last) = entries.last().filter(|_| more) {
-        document.text("ContinuationToken", &token::encode_token(&ListFrom::AfterKey(last.name.clone())));
+        document.text_element(
+            "ContinuationToken",
+            &token::encode_continuation_token(&ListFrom::AfterKey(last.name.clone())),
+        );
     }
-    document.text_opt("Prefix", query.get("prefix"));
+    document.optional_element("Prefix", query.get("prefix"));
     document
 }
 
@@ -135,7 +138,7 @@ mod tests {
         };
         let query = parse_query("prefix=b").unwrap();
         let document = build_document(&caller, &query, &[entry], true).finish();
-        let token = token::encode_token(&ListFrom::AfterKey("bucket".to_owned()));
+        let token = token::encode_continuation_token(&ListFrom::AfterKey("bucket".to_owned()));
         for part in [
             "<Owner><ID>01010101010101010101010101010101</ID><DisplayName>A &amp; B</DisplayName></Owner>",
             "<Buckets><Bucket><Name>bucket</Name><CreationDate>1970-01-01T00:00:00.000Z</CreationDate>",

@@ -75,7 +75,7 @@ impl<'a> ListingMetadata<'a> {
         if let Some(tags) = tags.as_ref().filter(|tags| !tags.is_empty()) {
             let pairs: Vec<_> =
                 tags.iter().map(|(key, value)| format!("{}={}", uri_encode(key), uri_encode(value))).collect();
-            document.text("UserTags", &pairs.join("&"));
+            document.text_element("UserTags", &pairs.join("&"));
         }
     }
 }

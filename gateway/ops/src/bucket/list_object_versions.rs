@@ -31,7 +31,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let mut params = ListParams::parse(&request.query)?;
     let (from, after) = start_position(&request.query, &params)?;
     let with_metadata = ListingMetadata::apply_metadata_param(&request, &mut params);
-    let with_lineage = lineage::is_requested(&access, &request.headers);
+    let with_lineage = lineage::should_include_lineage(&access, &request.headers);
     let page = VersionListPage::fetch(&access, &params, &from, after, with_lineage).await?;
     params.encoding = effective_encoding(params.encoding, &request.query, page.entries.iter().map(entry_name));
     let versions = page.entries.iter().filter_map(|entry| match entry {
@@ -65,8 +65,9 @@ fn listed_objects(page: &VersionListPage) -> Vec<MetadataLookupKey<'_>> {
 /// Returns the position at which the listing starts. With `version-id-marker`, the listing resumes among the versions
 /// of `key-marker`.
 fn start_position(query: &RequestParams, params: &ListParams) -> Result<(ListFrom, Option<VersionSelector>), S3Error> {
-    let invalid =
-        |problem| Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", "version-id-marker"));
+    let invalid = |problem| {
+        Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", "version-id-marker"))
+    };
     match (non_empty_param(query, "key-marker"), non_empty_param(query, "version-id-marker")) {
         (None, Some(_)) => invalid("A version-id marker cannot be specified without a key marker."),
         (key, None) => Ok((params.position_after_marker(&key.unwrap_or_default()), None)),
@@ -105,7 +106,7 @@ impl VersionListPage {
             access.query_bucket_group(query).await?.1
         };
         let bucket_state = access.loaded_bucket();
-        if !bucket_state.ownership.has_acls() {
+        if !bucket_state.ownership.enables_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
             for entry in &mut entries {
                 if let VersionEntry::Version { record, .. } = entry {
@@ -134,29 +135,31 @@ fn build_document(
     site: Option<(&BucketAccess, SiteId)>,
 ) -> XmlDocument {
     let mut document = XmlDocument::with_capacity("ListVersionsResult", 1_024 + page.entries.len() * XML_ENTRY_LEN);
-    document.text("Name", bucket);
+    document.text_element("Name", bucket);
     params.write_prefix(&mut document);
-    document.encoded_text("KeyMarker", query.get("key-marker").unwrap_or_default(), params.encoding);
-    document.text("VersionIdMarker", query.get("version-id-marker").unwrap_or_default());
+    document.encoded_element("KeyMarker", query.get("key-marker").unwrap_or_default(), params.encoding);
+    document.text_element("VersionIdMarker", query.get("version-id-marker").unwrap_or_default());
     if let Some(last) = page.entries.last().filter(|_| page.is_truncated) {
-        document.encoded_text("NextKeyMarker", entry_name(last), params.encoding);
+        document.encoded_element("NextKeyMarker", entry_name(last), params.encoding);
         if let VersionEntry::Version { record, .. } = last {
-            document.text("NextVersionIdMarker", &format_version_id(record.version, record.null));
+            document.text_element("NextVersionIdMarker", &format_version_id(record.version, record.null));
         }
     }
     params.write_options(&mut document);
-    document.display("IsTruncated", page.is_truncated);
+    document.display_element("IsTruncated", page.is_truncated);
     for entry in &page.entries {
         let VersionEntry::Version { key, record, is_latest } = entry else { continue };
         document.open(if record.is_delete_marker() { "DeleteMarker" } else { "Version" });
-        document.encoded_text("Key", key, params.encoding);
-        document.text("VersionId", &format_version_id(record.version, record.null)).display("IsLatest", *is_latest);
+        document.encoded_element("Key", key, params.encoding);
+        document
+            .text_element("VersionId", &format_version_id(record.version, record.null))
+            .display_element("IsLatest", *is_latest);
         if record.is_delete_marker() {
-            document.time("LastModified", record.modified_ms);
+            document.time_element("LastModified", record.modified_ms);
         } else {
             write_version_fields(&mut document, record);
             metadata.write_entry(&mut document, key, record);
-            document.static_text("StorageClass", storage_class::from_attributes(&record.attributes));
+            document.unescaped_element("StorageClass", storage_class::from_attributes(&record.attributes));
         }
         if let Some((access, site)) = site {
             lineage::write_lineage_elements(&mut document, access, site, key, record);
@@ -166,7 +169,7 @@ fn build_document(
     }
     for entry in &page.entries {
         if let VersionEntry::CommonPrefix(prefix) = entry {
-            document.open("CommonPrefixes").encoded_text("Prefix", prefix, params.encoding).close();
+            document.open("CommonPrefixes").encoded_element("Prefix", prefix, params.encoding).close();
         }
     }
     document

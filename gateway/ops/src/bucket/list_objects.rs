@@ -25,20 +25,20 @@ fn build_document(
     owners: &OwnerNames,
 ) -> XmlDocument {
     let mut document = page.new_document("ListBucketResult");
-    document.text("Name", bucket);
+    document.text_element("Name", bucket);
     params.write_prefix(&mut document);
-    document.encoded_text("Marker", marker, params.encoding);
+    document.encoded_element("Marker", marker, params.encoding);
     // S3 returns `NextMarker` only with a delimiter. Without one, clients use the last key.
     if let Some(next) = page.next_marker().filter(|_| params.delimiter.is_some()) {
-        document.encoded_text("NextMarker", next, params.encoding);
+        document.encoded_element("NextMarker", next, params.encoding);
     }
     params.write_options(&mut document);
-    document.display("IsTruncated", page.more);
+    document.display_element("IsTruncated", page.more);
     page.write_entries(&mut document, params.encoding, |document, key, record| {
-        document.open("Contents").encoded_text("Key", key, params.encoding);
+        document.open("Contents").encoded_element("Key", key, params.encoding);
         write_version_fields(document, record);
         owners.write_owner(document, record.owner);
-        document.static_text("StorageClass", storage_class::from_attributes(&record.attributes)).close();
+        document.unescaped_element("StorageClass", storage_class::from_attributes(&record.attributes)).close();
     });
     document
 }

@@ -45,7 +45,7 @@ fn listed_objects(page: &ObjectListPage) -> Vec<MetadataLookupKey<'_>> {
 /// Returns the start position. A continuation token takes precedence over `start-after`.
 fn start_position(query: &RequestParams, params: &ListParams) -> Result<ListFrom, S3Error> {
     match query.get("continuation-token") {
-        Some(token) if !token.is_empty() => token::decode_token(token),
+        Some(token) if !token.is_empty() => token::decode_continuation_token(token),
         _ => Ok(params.position_after_marker(query.get("start-after").unwrap_or_default())),
     }
 }
@@ -56,9 +56,9 @@ fn parse_fetch_owner(query: &RequestParams) -> Result<bool, S3Error> {
         Some("1") => Ok(true),
         Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
         Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
-        Some(other) => Err(S3Error::with(Code::InvalidArgument, "Argument fetch-owner must be true or false")
-            .detail("ArgumentName", "fetch-owner")
-            .detail("ArgumentValue", other)),
+        Some(other) => Err(S3Error::with_message(Code::InvalidArgument, "Argument fetch-owner must be true or false")
+            .with_detail("ArgumentName", "fetch-owner")
+            .with_detail("ArgumentValue", other)),
     }
 }
 
@@ -71,26 +71,26 @@ fn build_document(
     metadata: &ListingMetadata<'_>,
 ) -> XmlDocument {
     let mut document = page.new_document("ListBucketResult");
-    document.text("Name", bucket);
+    document.text_element("Name", bucket);
     params.write_prefix(&mut document);
-    document.text_opt("ContinuationToken", query.get("continuation-token"));
+    document.optional_element("ContinuationToken", query.get("continuation-token"));
     if let Some(next) = page.next_position() {
-        document.text("NextContinuationToken", &token::encode_token(&next));
+        document.text_element("NextContinuationToken", &token::encode_continuation_token(&next));
     }
     if let Some(start_after) = query.get("start-after") {
-        document.encoded_text("StartAfter", start_after, params.encoding);
+        document.encoded_element("StartAfter", start_after, params.encoding);
     }
-    document.display("KeyCount", page.entries.len());
+    document.display_element("KeyCount", page.entries.len());
     params.write_options(&mut document);
-    document.display("IsTruncated", page.more);
+    document.display_element("IsTruncated", page.more);
     page.write_entries(&mut document, params.encoding, |document, key, record| {
-        document.open("Contents").encoded_text("Key", key, params.encoding);
+        document.open("Contents").encoded_element("Key", key, params.encoding);
         write_version_fields(document, record);
         if let Some(owners) = owners {
             owners.write_owner(document, record.owner);
         }
         metadata.write_entry(document, key, record);
-        document.static_text("StorageClass", storage_class::from_attributes(&record.attributes)).close();
+        document.unescaped_element("StorageClass", storage_class::from_attributes(&record.attributes)).close();
     });
     document
 }
@@ -115,7 +115,7 @@ mod tests {
             &ListingMetadata::default(),
         )
         .finish();
-        let token = token::encode_token(&ListFrom::AfterPrefix("b/".to_owned()));
+        let token = token::encode_continuation_token(&ListFrom::AfterPrefix("b/".to_owned()));
         for part in [
             "<Name>bucket</Name><Prefix></Prefix><ContinuationToken></ContinuationToken>",
             &format!("<NextContinuationToken>{token}</NextContinuationToken>"),
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_token_takes_precedence_over_start_after() {
-        let token = token::encode_token(&ListFrom::AfterKey("t".to_owned()));
+        let token = token::encode_continuation_token(&ListFrom::AfterKey("t".to_owned()));
         let query = parse_query(&format!("start-after=s&continuation-token={token}")).unwrap();
         assert_eq!(start_position(&query, &list_params("")).unwrap(), ListFrom::AfterKey("t".to_owned()));
         let query = parse_query("start-after=s&continuation-token=").unwrap();

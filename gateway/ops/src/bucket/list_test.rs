@@ -68,9 +68,9 @@ fn a_page_of_a_thousand_keys_is_written_whole() {
     let page = page_of(&names, false);
     let mut document = page.new_document("ListBucketResult");
     page.write_entries(&mut document, KeyEncoding::Plain, |document, key, record| {
-        document.open("Contents").encoded_text("Key", key, KeyEncoding::Plain);
+        document.open("Contents").encoded_element("Key", key, KeyEncoding::Plain);
         write_version_fields(document, record);
-        document.text("StorageClass", "STANDARD").close();
+        document.text_element("StorageClass", "STANDARD").close();
     });
     let text = document.finish();
     assert_eq!(text.matches("<Contents>").count(), 1_000);

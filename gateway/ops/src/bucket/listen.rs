@@ -30,14 +30,14 @@ const STREAM_HEADERS: [(&str, &str); 3] =
 
 pub async fn listen_to_bucket(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     access.refresh_bucket().await?;
-    handle(access.gateway(), access.pass(), request).await
+    handle(access.gateway(), access.authorized_pass(), request).await
 }
 
 pub async fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayRequest) -> HandlerResult {
     let subscription = parse_subscription(&request.query)?;
     // The stream would outlive the presigned URL's expiry.
     if request.signature.is_some_and(|signature| signature.kind == "REST-QUERY-STRING") {
-        return Err(S3Error::with(Code::AccessDenied, "Presigned URLs cannot be used to listen for events."));
+        return Err(S3Error::with_message(Code::AccessDenied, "Presigned URLs cannot be used to listen for events."));
     }
     let mut response = Response::new(Body::empty());
     response.extensions_mut().insert(Box::pin(EventListener::start(gateway, pass, request, subscription)).await?);
@@ -67,7 +67,9 @@ fn parse_subscription(query: &RequestParams) -> Result<EventSubscription, S3Erro
     let (keep_alive_bytes, seconds): (&[u8], u64) = match query.get("ping").map(str::parse::<u64>) {
         None => (b" ", 1),
         Some(Ok(seconds @ 1..)) => (b"{\"Records\":null}\n", seconds.min(MAX_KEEP_ALIVE_SECS)),
-        Some(_) => return Err(S3Error::with(Code::InvalidArgument, "ping must be a number of seconds, at least 1.")),
+        Some(_) => {
+            return Err(S3Error::with_message(Code::InvalidArgument, "ping must be a number of seconds, at least 1."));
+        }
     };
     let rule = NotificationRule { events, filters: filters.into(), ..NotificationRule::default() };
     Ok(EventSubscription { rule, keep_alive_bytes, keep_alive_interval: Duration::from_secs(seconds) })

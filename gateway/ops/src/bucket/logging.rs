@@ -22,7 +22,7 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 /// Logs are written as the bucket's owner, so the caller must also be allowed to write to the target bucket.
 pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let logging = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         LoggingConfiguration::parse(&document)?
     };
     if let Some(logging) = &logging {
@@ -37,7 +37,7 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
         Arc::make_mut(&mut request.headers).extend(grants);
         let target = gate::authorize_delivery_target(&access, &logging.bucket, &key, &request, HeaderMap::new()).await;
         let Some(target) = target.ok().filter(|target| target.bucket_owner() == access.bucket_owner()) else {
-            return Err(S3Error::from(Code::InvalidTargetBucketForLogging).detail("TargetBucket", &logging.bucket));
+            return Err(S3Error::from(Code::InvalidTargetBucketForLogging).with_detail("TargetBucket", &logging.bucket));
         };
         target.authorize_new_object_acl(&requested_acl).await?;
     }

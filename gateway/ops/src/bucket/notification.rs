@@ -5,7 +5,7 @@ use axum::body::Body;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{read_notification, write_notification};
+use cairn_gateway_protocol::xml::{notification_to_xml, parse_notification_xml};
 use cairn_storage_api::meta::notification::{self, NotificationRule};
 use cairn_storage_api::meta::record::BucketSetting;
 use http::Response;
@@ -18,7 +18,7 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let rules = load_bucket_setting(&access, BucketSetting::Notification)
         .await?
         .map(|value| notification::decode_notification_rules(&value));
-    Ok(write_notification(&rules.flatten().unwrap_or_default()).into_response())
+    Ok(notification_to_xml(&rules.flatten().unwrap_or_default()).into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketNotificationConfiguration.html>
@@ -27,15 +27,15 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 /// notifications.
 pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let mut rules = {
-        let document = request.read_document(access.gateway()).await?;
-        read_notification(&document)?
+        let document = request.read_verified_body(access.gateway()).await?;
+        parse_notification_xml(&document)?
     };
     for rule in &mut rules {
-        let target = access.gateway().settings().events.resolve_arn(&rule.arn);
+        let target = access.gateway().settings().events.target_name_for_arn(&rule.arn);
         rule.target = target.map_err(|problem| {
-            S3Error::with(Code::InvalidArgument, problem)
-                .detail("ArgumentName", &rule.arn)
-                .detail("ArgumentValue", "The destination does not exist")
+            S3Error::with_message(Code::InvalidArgument, problem)
+                .with_detail("ArgumentName", &rule.arn)
+                .with_detail("ArgumentValue", "The destination does not exist")
         })?;
     }
     let decoded: Vec<NotificationRule> = rules.iter().flat_map(url_decoded_variants).collect();

@@ -130,7 +130,7 @@ async fn an_event_that_is_refused_counts_as_lost_and_holds_up_no_other() {
     assert_eq!(await_queue_and_count_lost(&cluster, 0).await, 1);
     let rules = cluster.send("GET", "/bucket?notification", &[], "").await.unwrap();
     assert_eq!(
-        (rules.xml_element("Queue"), rules.xml_element("Event")),
+        (rules.xml_element_text("Queue"), rules.xml_element_text("Event")),
         ("arn:cairn:sqs::t:webhook", "s3:ObjectCreated:*")
     );
     for (rules, code) in
@@ -140,5 +140,5 @@ async fn an_event_that_is_refused_counts_as_lost_and_holds_up_no_other() {
     }
     cluster.send("PUT", "/bucket?notification", &[], "<NotificationConfiguration/>").await.unwrap();
     let rules = cluster.send("GET", "/bucket?notification", &[], "").await.unwrap();
-    assert_eq!(rules.xml_element("Queue"), "");
+    assert_eq!(rules.xml_element_text("Queue"), "");
 }

@@ -17,14 +17,16 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
     access.reauthorize_with_acl(&requested_acl).await?;
     let bucket = access.refresh_bucket().await?;
     let owner = bucket.entry.owner;
-    if !bucket.ownership.has_acls() {
+    if !bucket.ownership.enables_acls() {
         acl::check_owner_only_acl(&access, &requested_acl, claimed_owner.as_deref()).await?;
         return Ok(Response::new(Body::empty()));
     }
     let new_acl = acl::build_acl(&requested_acl, claimed_owner.as_deref(), owner, owner)?;
     access.gateway().check_grantees_exist(&new_acl).await?;
-    let value = new_acl.encode(owner);
+    let value = new_acl.encode_unless_default(owner);
     let requested_acl = RequestedAcl::Grants(new_acl);
-    access.set_bucket_setting(BucketSetting::Acl, value, |bucket: &Bucket| bucket.check_acl(&requested_acl)).await?;
+    access
+        .set_bucket_setting(BucketSetting::Acl, value, |bucket: &Bucket| bucket.check_acl_may_be_set(&requested_acl))
+        .await?;
     Ok(Response::new(Body::empty()))
 }

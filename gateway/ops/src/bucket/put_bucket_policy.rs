@@ -14,7 +14,7 @@ use crate::no_content;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketPolicy.html>
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let document = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         Bytes::copy_from_slice(&document)
     };
     let policy = validate_bucket_policy(&document, access.bucket_name())?;
@@ -47,12 +47,12 @@ pub fn validate_bucket_policy(document: &[u8], bucket: &str) -> Result<Policy, S
 pub fn check_block_public_policy(bucket: &Bucket, is_public: bool) -> Result<(), S3Error> {
     if is_public && bucket.block.is_some_and(|block| block.block_public_policy) {
         let problem = "Access Denied: public policies are prevented by the BlockPublicPolicy setting of the bucket.";
-        return Err(S3Error::with(Code::AccessDenied, problem));
+        return Err(S3Error::with_message(Code::AccessDenied, problem));
     }
     Ok(())
 }
 
 /// Returns a `MalformedPolicy` error that includes the location of the problem.
 fn malformed_policy_error(fault: &PolicyError) -> S3Error {
-    S3Error::with(Code::MalformedPolicy, fault.to_string())
+    S3Error::with_message(Code::MalformedPolicy, fault.to_string())
 }

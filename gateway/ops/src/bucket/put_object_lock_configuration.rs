@@ -11,7 +11,7 @@ use http::Response;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectLockConfiguration.html>
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let lock = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         read_lock_configuration(&document)?
     };
     access
@@ -19,7 +19,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
             Versioning::Enabled => Ok(()),
             Versioning::Unversioned | Versioning::Suspended => {
                 let problem = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
-                Err(S3Error::with(Code::InvalidBucketState, problem))
+                Err(S3Error::with_message(Code::InvalidBucketState, problem))
             }
         })
         .await?;

@@ -12,7 +12,7 @@ use http::Response;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutPublicAccessBlock.html>
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let block: PublicAccessBlock = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         read_public_access_block(&document)?
     };
     let value = serde_json::to_vec(&block).map_err(|_| Code::InternalError)?;

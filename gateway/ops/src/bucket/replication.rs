@@ -4,9 +4,9 @@
 use axum::body::Body;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_state};
 use cairn_gateway_protocol::limits::check_setting_size;
-use cairn_gateway_protocol::xml::{read_replication, write_replication};
+use cairn_gateway_protocol::xml::{parse_replication_xml, replication_to_xml};
 use cairn_storage_api::meta::record::{BucketSetting, Versioning};
 use cairn_storage_api::meta::replication::ReplicationConfig;
 use cairn_storage_api::meta::{Command, Rejection};
@@ -25,8 +25,8 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
         .await?
         .ok_or(Code::ReplicationConfigurationNotFoundError)?;
     let configuration =
-        ReplicationConfig::decode(&value).ok_or_else(|| unexpected_state("ReplicationConfiguration"))?;
-    Ok(write_replication(&configuration).into_response())
+        ReplicationConfig::decode(&value).ok_or_else(|| log_unexpected_state("ReplicationConfiguration"))?;
+    Ok(replication_to_xml(&configuration).into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketReplication.html>
@@ -38,8 +38,8 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
     let mut bucket_state = access.refresh_bucket().await?;
     require_replication_level(gateway)?;
     let configuration = {
-        let document = request.read_document(gateway).await?;
-        read_replication(&document, &gateway.settings().replication.names_usable_by(access.bucket_name()))?
+        let document = request.read_verified_body(gateway).await?;
+        parse_replication_xml(&document, &gateway.settings().replication.names_usable_by(access.bucket_name()))?
     };
     let feature = if configuration.rules.iter().any(|rule| rule.paused) {
         "Pausing replication".to_owned()
@@ -48,11 +48,11 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
         format!("This value of {}", extra.map_or("Rule", |(path, _)| path))
     };
     let level_check = gateway.cluster_level().require(configuration.required_level(), &feature);
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))?;
     for _ in 0..MAX_ATTEMPTS {
         if bucket_state.versioning != Versioning::Enabled {
             let problem = "Versioning must be 'Enabled' on the bucket to apply a replication configuration";
-            return Err(S3Error::with(Code::InvalidRequest, problem));
+            return Err(S3Error::with_message(Code::InvalidRequest, problem));
         }
         access.authorize_replication_rules(&bucket_state, &configuration)?;
         // If these rules are newer than `bucket_state`, the command is rejected.
@@ -76,9 +76,9 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
             Err(Rejection::SettingsChanged) => bucket_state = access.loaded_bucket(),
             Err(Rejection::LimitExceeded) => {
                 let problem = "The queues of removed destinations are still being emptied. Please try again later.";
-                return Err(S3Error::with(Code::OperationAborted, problem));
+                return Err(S3Error::with_message(Code::OperationAborted, problem));
             }
-            Err(rejection) => return Err(unexpected_rejection(rejection)),
+            Err(rejection) => return Err(log_unexpected_rejection(rejection)),
         }
     }
     Err(Code::OperationAborted.into())

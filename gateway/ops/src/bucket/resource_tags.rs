@@ -20,7 +20,7 @@ pub async fn list(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_control_TagResource.html>
 pub async fn tag(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
-    let tags = read_resource_tags(&request.read_document(access.gateway()).await?)?;
+    let tags = read_resource_tags(&request.read_verified_body(access.gateway()).await?)?;
     replace_bucket_tags(access, &tags, &tags).await
 }
 
@@ -42,7 +42,7 @@ async fn replace_bucket_tags(access: BucketAccess, request_tags: &TagSet, added_
         if !added_tags.is_empty() {
             check_bucket_tags(&merged)?;
         }
-        Ok(merged.encode())
+        Ok(merged.encode_unless_empty())
     };
     access
         .reauthorized_with_tags(request_tags.clone())

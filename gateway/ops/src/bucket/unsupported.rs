@@ -12,7 +12,7 @@ use http::Response;
 use super::load_bucket_record;
 
 /// Serves GetBucketAccelerateConfiguration: returns an empty `root` element.
-pub async fn empty_configuration(access: BucketAccess, root: &'static str) -> HandlerResult {
+pub async fn serve_empty_configuration(access: BucketAccess, root: &'static str) -> HandlerResult {
     load_bucket_record(&access).await?;
     Ok(XmlDocument::new(root).into_response())
 }
@@ -21,7 +21,7 @@ pub async fn empty_configuration(access: BucketAccess, root: &'static str) -> Ha
 pub async fn empty_configuration_list(access: BucketAccess, root: &'static str) -> HandlerResult {
     load_bucket_record(&access).await?;
     let mut document = XmlDocument::new(root);
-    document.text("IsTruncated", "false");
+    document.text_element("IsTruncated", "false");
     Ok(document.into_response())
 }
 
@@ -29,12 +29,12 @@ pub async fn empty_configuration_list(access: BucketAccess, root: &'static str) 
 pub async fn get_request_payment(access: BucketAccess) -> HandlerResult {
     load_bucket_record(&access).await?;
     let mut document = XmlDocument::new("RequestPaymentConfiguration");
-    document.text("Payer", "BucketOwner");
+    document.text_element("Payer", "BucketOwner");
     Ok(document.into_response())
 }
 
 /// Serves PutBucketAccelerateConfiguration: accepts only `Suspended`.
-pub async fn put_acceleration(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+pub async fn accept_suspended_acceleration(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     accept_only_default(access, request, ["AccelerateConfiguration", "Status"], ["Suspended", "Enabled"]).await
 }
 
@@ -52,11 +52,11 @@ async fn accept_only_default(
     [default, other]: [&'static str; 2],
 ) -> HandlerResult {
     load_bucket_record(&access).await?;
-    let document = request.read_document(access.gateway()).await?;
+    let document = request.read_verified_body(access.gateway()).await?;
     let value = XmlReader::for_setting(&document, root)?.parse_with(|reader| {
-        reader.next_child()?.filter(|name| name == element).ok_or_else(malformed_xml)?;
-        let value = reader.read_text()?;
-        if reader.next_child()?.is_some() {
+        reader.enter_next_child()?.filter(|name| name == element).ok_or_else(malformed_xml)?;
+        let value = reader.read_text_and_leave()?;
+        if reader.enter_next_child()?.is_some() {
             return Err(malformed_xml());
         }
         reader.expect_end()?;
@@ -65,7 +65,7 @@ async fn accept_only_default(
     match trim_xml_whitespace(&value) {
         value if value == default => Ok(Response::new(Body::empty())),
         value if value == other => {
-            Err(S3Error::with(Code::NotImplemented, format!("{element} can only be {default}.")))
+            Err(S3Error::with_message(Code::NotImplemented, format!("{element} can only be {default}.")))
         }
         _ => Err(invalid_element_error(element)),
     }

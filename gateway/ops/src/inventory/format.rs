@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::format_iso_8601;
 use flate2::write::GzEncoder;
 use parquet::basic::Compression;
@@ -68,7 +68,7 @@ fn encode_csv(columns: &[&InventoryColumn], rows: &[InventoryRow]) -> io::Result
         for column in columns {
             line.push_str(if line.is_empty() { "\"" } else { "\",\"" });
             match column.extractor {
-                CellExtractor::Text(extract) => url_encode(&mut line, &extract(row).unwrap_or_default()),
+                CellExtractor::Text(extract) => push_url_encoded(&mut line, &extract(row).unwrap_or_default()),
                 CellExtractor::Flag(extract) => line.extend(extract(row).map(|flag| flag.to_string())),
                 CellExtractor::Number(extract) => line.extend(extract(row).map(|number| number.to_string())),
                 CellExtractor::Time(extract) => line.extend(extract(row).map(format_iso_8601)),

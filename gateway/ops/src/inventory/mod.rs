@@ -93,7 +93,7 @@ impl InventoryConfig {
         access: &BucketAccess,
         request: &GatewayRequest,
     ) -> Result<(), S3Error> {
-        access.authorize_also(self.list_actions()[0], "").await?;
+        access.authorize_extra_action_on(self.required_listing_actions()[0], "").await?;
         let key = self.report_key(access.bucket_name(), "");
         match gate::authorize_delivery_target(
             access,
@@ -113,7 +113,7 @@ impl InventoryConfig {
     }
 
     /// Returns the IAM action required to list the objects that the report covers.
-    fn list_actions(&self) -> &'static [&'static str; 1] {
+    fn required_listing_actions(&self) -> &'static [&'static str; 1] {
         if self.all_versions { &["s3:ListBucketVersions"] } else { &["s3:ListBucket"] }
     }
 
@@ -142,5 +142,5 @@ fn encryption_headers(kind: Option<&XmlElement>) -> Result<HeaderMap, S3Error> {
 }
 
 fn not_implemented_error(option: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this inventory option yet: {option}"))
+    S3Error::with_message(Code::NotImplemented, format!("Cairn does not implement this inventory option yet: {option}"))
 }

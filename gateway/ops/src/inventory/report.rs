@@ -61,7 +61,7 @@ impl InventoryReport<'_> {
     ///
     /// # Errors
     /// Any read or write error, or loss of the lease. Files already written remain, but no manifest lists them.
-    pub async fn generate(&self, lease: &mut ReportLease<'_>) -> Result<(), S3Error> {
+    pub async fn generate_and_upload(&self, lease: &mut ReportLease<'_>) -> Result<(), S3Error> {
         let started_ms = now_ms();
         let mut files = Vec::new();
         let mut rows = Vec::new();
@@ -154,7 +154,7 @@ impl InventoryReport<'_> {
         let columns = self.inventory.columns.clone();
         let encoded = runtime::spawn_blocking(move || format.encode_rows(&columns, &rows)).await;
         let bytes = encoded.unwrap_or_else(|error| Err(error.into()));
-        let bytes = bytes.map_err(|error| S3Error::with(Code::InternalError, error.to_string()))?;
+        let bytes = bytes.map_err(|error| S3Error::with_message(Code::InternalError, error.to_string()))?;
         self.put_report_file(&format!("data/{:032x}.{}", rand::random::<u128>(), format.extension()), bytes).await
     }
 

@@ -61,8 +61,8 @@ async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -
             lease_result => lease_result?,
         }
         let report = async {
-            let access = &owner::authorize_as_owner(gateway, bucket, inventory.list_actions()).await?;
-            InventoryReport { access, inventory }.generate(&mut lease).await?;
+            let access = &owner::authorize_as_owner(gateway, bucket, inventory.required_listing_actions()).await?;
+            InventoryReport { access, inventory }.generate_and_upload(&mut lease).await?;
             lease.set_due_time(next_ms).await
         };
         match report.await {
@@ -120,7 +120,7 @@ impl ReportLease<'_> {
                 .due_ms = due_ms;
             Ok(())
         };
-        INVENTORY.update(self.access, update_due_time).await?;
+        INVENTORY.update_with_retries(self.access, update_due_time).await?;
         self.configuration.due_ms = due_ms;
         Ok(())
     }

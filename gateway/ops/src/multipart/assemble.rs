@@ -50,10 +50,10 @@ impl DeclaredObject {
             // A composite checksum is accepted with or without its part count; base64 has no `-`.
             if checksum::decode_checksum(algorithm, text.split('-').next().unwrap_or_default()).is_none() {
                 let message = format!("Value for {} header is invalid.", checksum::header_name(algorithm));
-                return Err(S3Error::with(Code::InvalidRequest, message));
+                return Err(S3Error::with_message(Code::InvalidRequest, message));
             }
             if declared.checksum.replace((algorithm, text)).is_some() {
-                return Err(S3Error::with(
+                return Err(S3Error::with_message(
                     Code::InvalidRequest,
                     "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
                 ));
@@ -62,7 +62,7 @@ impl DeclaredObject {
         if let Some(value) = headers.get("x-amz-mp-object-size") {
             let size = value.to_str().ok().and_then(|text| text.trim().parse().ok());
             declared.size = Some(size.ok_or_else(|| {
-                S3Error::with(Code::InvalidRequest, "Value for x-amz-mp-object-size header is invalid.")
+                S3Error::with_message(Code::InvalidRequest, "Value for x-amz-mp-object-size header is invalid.")
             })?);
         }
         Ok(declared)
@@ -120,7 +120,7 @@ pub fn request_digest(requested_parts: &[CompletedPart], declared: &DeclaredObje
 ///
 /// # Errors
 /// `InvalidPart`, `EntityTooSmall`, `BadDigest`, `InvalidRequest`.
-pub fn assemble_object(
+pub fn validate_and_combine_parts(
     requested_parts: &[CompletedPart],
     uploaded: &[PartRecord],
     upload_checksum: UploadChecksum,
@@ -154,8 +154,8 @@ fn match_uploaded_parts<'a>(
             let at = uploaded.binary_search_by_key(&part.number, |record| record.number).ok();
             at.and_then(|at| uploaded.get(at)).filter(|record| matches_record(part, record)).ok_or_else(|| {
                 S3Error::from(Code::InvalidPart)
-                    .detail("PartNumber", part.number.to_string())
-                    .detail("ETag", part.etag.as_str())
+                    .with_detail("PartNumber", part.number.to_string())
+                    .with_detail("ETag", part.etag.as_str())
             })
         })
         .collect()
@@ -177,10 +177,10 @@ fn check_part_sizes(parts: &[&PartRecord], min_part_len: u64) -> Result<(), S3Er
     match all_but_last.iter().find(|part| part.size < min_part_len) {
         None => Ok(()),
         Some(small) => Err(S3Error::from(Code::EntityTooSmall)
-            .detail("ProposedSize", small.size.to_string())
-            .detail("MinSizeAllowed", min_part_len.to_string())
-            .detail("PartNumber", small.number.to_string())
-            .detail("ETag", hex::encode(small.md5))),
+            .with_detail("ProposedSize", small.size.to_string())
+            .with_detail("MinSizeAllowed", min_part_len.to_string())
+            .with_detail("PartNumber", small.number.to_string())
+            .with_detail("ETag", hex::encode(small.md5))),
     }
 }
 
@@ -229,7 +229,7 @@ fn common_checksum(parts: &[&PartRecord]) -> Result<Option<Checksum>, S3Error> {
         Some((_, other)) if is_default(first) || is_default(*other) => Ok(None),
         None => Ok(part_checksums(parts, first).and_then(|values| checksum::combine_full_object(first, values))),
         Some((number, other)) => Err(checksum_mismatch_error(&lowercase_name(first), &lowercase_name(*other))
-            .detail("PartNumber", number.to_string())),
+            .with_detail("PartNumber", number.to_string())),
     }
 }
 
@@ -251,7 +251,7 @@ pub(super) fn check_declared_values(
     upload_checksum: UploadChecksum,
 ) -> Result<(), S3Error> {
     if let Some(declared) = declared.size.filter(|declared| *declared != size) {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidRequest,
             format!(
                 "The provided 'x-amz-mp-object-size' header value {declared} does not match what was computed: {size}"
@@ -260,7 +260,7 @@ pub(super) fn check_declared_values(
     }
     let upload_kind = upload_checksum.map_or(ChecksumKind::FullObject, |(_, kind)| kind);
     if declared.kind.is_some_and(|kind| kind != upload_kind) {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidRequest,
             format!(
                 "The upload was created using the {} checksum mode. The complete request must use the same checksum \
@@ -272,17 +272,20 @@ pub(super) fn check_declared_values(
     let Some((algorithm, text)) = &declared.checksum else { return Ok(()) };
     let name = checksum::algorithm_name(*algorithm);
     let Some(computed) = checksum.filter(|computed| computed.algorithm == *algorithm) else {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidRequest,
             format!("The {name} checksum cannot be verified: the upload was not created with that algorithm."),
         ));
     };
-    if *text == checksum::encode_checksum(computed, None)
-        || *text == checksum::encode_checksum(computed, u16::try_from(count).ok())
+    if *text == checksum::format_checksum_base64(computed, None)
+        || *text == checksum::format_checksum_base64(computed, u16::try_from(count).ok())
     {
         return Ok(());
     }
-    Err(S3Error::with(Code::BadDigest, format!("The {name} you specified did not match the calculated checksum.")))
+    Err(S3Error::with_message(
+        Code::BadDigest,
+        format!("The {name} you specified did not match the calculated checksum."),
+    ))
 }
 
 /// Checks that the request lists a checksum for every part, as a composite checksum requires.
@@ -291,7 +294,7 @@ fn require_part_checksums(requested_parts: &[CompletedPart], algorithm: Checksum
         |part: &&CompletedPart| !part.checksums.iter().any(|(listed_algorithm, _)| *listed_algorithm == algorithm);
     match requested_parts.iter().find(lacks_checksum) {
         None => Ok(()),
-        Some(part) => Err(S3Error::with(
+        Some(part) => Err(S3Error::with_message(
             Code::InvalidRequest,
             format!(
                 "The upload was created using a {} checksum. The complete request must include the checksum for each \

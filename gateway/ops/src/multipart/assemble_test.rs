@@ -24,8 +24,11 @@ fn uploaded_part(number: u16, bytes: &[u8], algorithm: Option<ChecksumAlgorithm>
 }
 
 fn completed_part(record: &PartRecord) -> CompletedPart {
-    let checksums =
-        record.checksum.iter().map(|stored| (stored.algorithm, checksum::encode_checksum(stored, None))).collect();
+    let checksums = record
+        .checksum
+        .iter()
+        .map(|stored| (stored.algorithm, checksum::format_checksum_base64(stored, None)))
+        .collect();
     CompletedPart { number: record.number, etag: hex::encode(record.md5), checksums }
 }
 
@@ -45,7 +48,8 @@ fn error_code<T: std::fmt::Debug>(result: Result<T, S3Error>) -> Code {
 fn an_object_is_made_of_its_parts_in_order() {
     let parts = [uploaded_part(1, b"hello", None), uploaded_part(3, b"world", None), uploaded_part(9, b"!", None)];
     let listed_parts = [completed_part(&parts[0]), completed_part(&parts[1]), completed_part(&parts[2])];
-    let object = assemble_object(&listed_parts, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN).unwrap();
+    let object =
+        validate_and_combine_parts(&listed_parts, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN).unwrap();
     assert_eq!(object.size, 11);
     assert_eq!(object.parts.iter().map(|part| part.number).collect::<Vec<_>>(), [1, 3, 9]);
     let joined: Vec<u8> = parts.iter().flat_map(|part| part.md5).collect();
@@ -56,7 +60,7 @@ fn an_object_is_made_of_its_parts_in_order() {
 #[test]
 fn parts_that_are_not_named_are_left_out() {
     let parts = [uploaded_part(1, b"hello", None), uploaded_part(2, b"cruel", None), uploaded_part(3, b"world", None)];
-    let object = assemble_object(
+    let object = validate_and_combine_parts(
         &[completed_part(&parts[0]), completed_part(&parts[2])],
         &parts,
         None,
@@ -73,7 +77,7 @@ fn an_upload_without_an_algorithm_uses_the_common_crc_of_its_parts() {
     let checksum_for = |algorithms: [Option<ChecksumAlgorithm>; 2]| {
         let parts = [uploaded_part(1, b"hello", algorithms[0]), uploaded_part(2, b"world", algorithms[1])];
         let listed_parts = [completed_part(&parts[0]), completed_part(&parts[1])];
-        assemble_object(&listed_parts, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN)
+        validate_and_combine_parts(&listed_parts, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN)
             .map(|checksum_for| checksum_for.checksum)
             .map_err(|e| e.code)
     };
@@ -104,7 +108,7 @@ fn part_numbers_must_ascend() {
 fn a_missing_part_or_another_etag_is_an_invalid_part() {
     let parts = [uploaded_part(1, b"hello", None)];
     let complete = |part: CompletedPart| {
-        error_code(assemble_object(&[part], &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN))
+        error_code(validate_and_combine_parts(&[part], &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN))
     };
     assert_eq!(complete(CompletedPart { number: 9_999, ..completed_part(&parts[0]) }), Code::InvalidPart);
     for etag in ["ffffffffffffffffffffffffffffffff", "", "1234", &format!("{}-1", hex::encode(parts[0].md5))] {
@@ -121,18 +125,20 @@ fn only_the_last_part_may_be_small() {
     let parts = [uploaded_part(1, b"hell", None), uploaded_part(2, b"o", None)];
     let both = [completed_part(&parts[0]), completed_part(&parts[1])];
     assert_eq!(
-        error_code(assemble_object(&both, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN)),
+        error_code(validate_and_combine_parts(&both, &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN)),
         Code::EntityTooSmall
     );
-    assert!(assemble_object(&both[1..], &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN).is_ok());
-    assert!(assemble_object(&both, &parts, None, &DeclaredObject::default(), 4).is_ok());
+    assert!(
+        validate_and_combine_parts(&both[1..], &parts, None, &DeclaredObject::default(), TEST_MIN_PART_LEN).is_ok()
+    );
+    assert!(validate_and_combine_parts(&both, &parts, None, &DeclaredObject::default(), 4).is_ok());
 }
 
 #[test]
 fn the_declared_size_must_match_the_object_size() {
     let parts = [uploaded_part(1, b"hello", None)];
     let complete = |size| {
-        assemble_object(
+        validate_and_combine_parts(
             &[completed_part(&parts[0])],
             &parts,
             None,
@@ -150,13 +156,13 @@ fn a_listed_part_checksum_must_match_the_stored_one() {
     let upload = Some((ChecksumAlgorithm::Sha256, ChecksumKind::Composite));
     let complete = |checksums| {
         let part = CompletedPart { checksums, ..completed_part(&parts[0]) };
-        assemble_object(&[part], &parts, upload, &DeclaredObject::default(), TEST_MIN_PART_LEN)
+        validate_and_combine_parts(&[part], &parts, upload, &DeclaredObject::default(), TEST_MIN_PART_LEN)
     };
     assert!(complete(completed_part(&parts[0]).checksums).is_ok());
-    let other = checksum::encode_checksum(&checksum::compute(ChecksumAlgorithm::Sha256, b"x"), None);
+    let other = checksum::format_checksum_base64(&checksum::compute(ChecksumAlgorithm::Sha256, b"x"), None);
     assert_eq!(error_code(complete(vec![(ChecksumAlgorithm::Sha256, other)])), Code::InvalidPart);
     assert_eq!(error_code(complete(vec![(ChecksumAlgorithm::Sha256, "bad".into())])), Code::InvalidPart);
-    let crc = checksum::encode_checksum(&checksum::compute(ChecksumAlgorithm::Crc32, b"hello"), None);
+    let crc = checksum::format_checksum_base64(&checksum::compute(ChecksumAlgorithm::Crc32, b"hello"), None);
     assert_eq!(error_code(complete(vec![(ChecksumAlgorithm::Crc32, crc)])), Code::InvalidPart);
     assert_eq!(error_code(complete(Vec::new())), Code::InvalidRequest);
 }
@@ -168,7 +174,7 @@ fn a_composite_checksum_is_shown_and_compared_with_its_count() {
     let upload = Some((ChecksumAlgorithm::Sha256, ChecksumKind::Composite));
     let encoded = "Ok6Cs5b96ux6+MWQkJO7UBT5sKPBeXBLwvj/hK89smg=-1";
     let complete = |value: &str, part| {
-        assemble_object(
+        validate_and_combine_parts(
             &[part],
             &parts,
             upload,
@@ -177,9 +183,9 @@ fn a_composite_checksum_is_shown_and_compared_with_its_count() {
         )
     };
     let object = complete(encoded, completed_part(&parts[0])).unwrap();
-    assert_eq!(checksum::encode_checksum(&object.checksum.unwrap(), Some(1)), encoded);
+    assert_eq!(checksum::format_checksum_base64(&object.checksum.unwrap(), Some(1)), encoded);
     assert!(complete(encoded.trim_end_matches("-1"), completed_part(&parts[0])).is_ok());
-    let other = checksum::encode_checksum(&checksum::compute(ChecksumAlgorithm::Sha256, b"other"), None);
+    let other = checksum::format_checksum_base64(&checksum::compute(ChecksumAlgorithm::Sha256, b"other"), None);
     assert_eq!(error_code(complete(&other, completed_part(&parts[0]))), Code::BadDigest);
     // The object's checksum is checked before missing part checksums are reported.
     let without = CompletedPart { checksums: Vec::new(), ..completed_part(&parts[0]) };
@@ -191,7 +197,7 @@ fn the_type_of_the_checksum_must_be_the_uploads() {
     let parts = [uploaded_part(1, b"hello", Some(ChecksumAlgorithm::Crc32))];
     let upload = Some((ChecksumAlgorithm::Crc32, ChecksumKind::FullObject));
     let complete = |kind| {
-        assemble_object(
+        validate_and_combine_parts(
             &[completed_part(&parts[0])],
             &parts,
             upload,
@@ -206,10 +212,16 @@ fn the_type_of_the_checksum_must_be_the_uploads() {
 #[test]
 fn a_checksum_that_cannot_be_checked_is_refused() {
     let parts = [uploaded_part(1, b"hello", None)];
-    let crc = checksum::encode_checksum(&checksum::compute(ChecksumAlgorithm::Crc32, b"hello"), None);
+    let crc = checksum::format_checksum_base64(&checksum::compute(ChecksumAlgorithm::Crc32, b"hello"), None);
     let declared = declared_object(&[("x-amz-checksum-crc32", &crc)]);
     assert_eq!(
-        error_code(assemble_object(&[completed_part(&parts[0])], &parts, None, &declared, TEST_MIN_PART_LEN)),
+        error_code(validate_and_combine_parts(
+            &[completed_part(&parts[0])],
+            &parts,
+            None,
+            &declared,
+            TEST_MIN_PART_LEN
+        )),
         Code::InvalidRequest
     );
 }
@@ -261,7 +273,7 @@ fn ten_thousand_parts_are_assembled_with_the_checksum_of_the_whole() {
         .collect();
     let listed_parts: Vec<_> = parts.iter().map(completed_part).collect();
     let upload = Some((ChecksumAlgorithm::Crc64Nvme, ChecksumKind::FullObject));
-    let object = assemble_object(&listed_parts, &parts, upload, &DeclaredObject::default(), 1).unwrap();
+    let object = validate_and_combine_parts(&listed_parts, &parts, upload, &DeclaredObject::default(), 1).unwrap();
     assert_eq!((object.parts.len(), object.size), (10_000, 20_000));
     let whole: Vec<u8> = (1..=10_000u16).flat_map(u16::to_be_bytes).collect();
     assert_eq!(object.checksum, Some(checksum::compute(ChecksumAlgorithm::Crc64Nvme, &whole)));
@@ -277,7 +289,7 @@ proptest! {
                 (1u16..).zip(&pieces).map(|(number, bytes)| uploaded_part(number, bytes, Some(algorithm))).collect();
             let listed_parts: Vec<_> = parts.iter().map(completed_part).collect();
             let upload = Some((algorithm, ChecksumKind::FullObject));
-            let object = assemble_object(&listed_parts, &parts, upload, &DeclaredObject::default(), 0).unwrap();
+            let object = validate_and_combine_parts(&listed_parts, &parts, upload, &DeclaredObject::default(), 0).unwrap();
             prop_assert_eq!(object.checksum, Some(checksum::compute(algorithm, &pieces.concat())));
         }
     }

@@ -101,7 +101,7 @@ pub(super) fn lowercase_name(algorithm: ChecksumAlgorithm) -> String {
 }
 
 fn invalid_request(message: String) -> S3Error {
-    S3Error::with(Code::InvalidRequest, message)
+    S3Error::with_message(Code::InvalidRequest, message)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::checksum::DEFAULT_ALGORITHM;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, XmlDocument};
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::commands::{MaybeReplica, ReplicaWriteOutcome};
@@ -21,10 +21,10 @@ use cairn_storage_base::types::{ManifestId, UploadId, VersionId};
 use http::HeaderValue;
 use http::header::HOST;
 
-use super::assemble::{self, DeclaredObject, MIN_PART_LEN, assemble_object};
+use super::assemble::{self, DeclaredObject, MIN_PART_LEN, validate_and_combine_parts};
 use super::condition::{authorize_upload_condition, completion_error};
 use super::{parse_upload_id, recompute};
-use crate::object::response::{insert_expiration, write_checksum};
+use crate::object::response::{insert_expiration_header, write_checksum};
 use crate::object::{check_object_length, conditions, metadata, replica, version};
 
 /// Number of parts fetched per query.
@@ -50,7 +50,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         UploadState::Open(upload) => {
             access.authorize_adding_to_upload(&upload)?;
             if upload.attributes.label(VersionLabel::Replication).is_some() {
-                access.authorize_also(replica::REPLICATE_OBJECT, access.key()).await?;
+                access.authorize_extra_action_on(replica::REPLICATE_OBJECT, access.key()).await?;
             } else if upload.attributes.label(VersionLabel::Lineage).is_some() {
                 replica::authorize_import(&access, &request)?;
             }
@@ -60,7 +60,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         UploadState::Unknown => return Err(no_such_upload(&requested_id.to_string())),
     }
     let requested_parts = {
-        let document = request.read_document(gateway).await?;
+        let document = request.read_verified_body(gateway).await?;
         CompleteMultipartUpload::parse(&document)?.parts
     };
     assemble::check_part_order(&requested_parts)?;
@@ -81,7 +81,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
             (UploadState::Completed(completed), _) if request_digests.contains(&completed.request_digest) => {
                 let is_null_version = access.loaded_bucket().versioning != Versioning::Enabled;
                 let mut checksum = completed.checksum;
-                sse::decrypt_checksum(None, &mut checksum);
+                sse::decrypt_or_clear_checksum(None, &mut checksum);
                 // A completed upload does not record whether it was created with the default algorithm, or with none.
                 checksum.take_if(|checksum| is_omitted(checksum));
                 return Ok(build_response(
@@ -98,16 +98,23 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         };
         let with_checksums = upload.checksum.is_some() || declares_checksums;
         let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, with_checksums).await?;
-        uploaded_parts.iter_mut().for_each(|part| sse::decrypt_checksum(data_key.as_ref(), &mut part.checksum));
+        uploaded_parts
+            .iter_mut()
+            .for_each(|part| sse::decrypt_or_clear_checksum(data_key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
         let bucket_state = access.loaded_bucket();
         let stored_condition = authorize_upload_condition(&access, &attributes).await?;
         // An ACL that was allowed when the upload began may be blocked by now.
-        bucket_state.check_stored_acl(&Acl::decode(attributes.label(VersionLabel::Acl), owner))?;
+        bucket_state.check_stored_acl(&Acl::decode_or_owner_only(attributes.label(VersionLabel::Acl), owner))?;
         // An upload without an algorithm has the default one, whichever checksums its parts were sent with.
         let object = if checksum.is_none() && declared.checksum_algorithm() == Some(DEFAULT_ALGORITHM) {
-            let mut object =
-                assemble_object(&requested_parts, &uploaded_parts, None, &declared.without_checksum(), MIN_PART_LEN)?;
+            let mut object = validate_and_combine_parts(
+                &requested_parts,
+                &uploaded_parts,
+                None,
+                &declared.without_checksum(),
+                MIN_PART_LEN,
+            )?;
             check_object_length(&access, object.size)?;
             let object_checksum = Box::pin(recompute::compute_default_checksum(
                 &access,
@@ -126,7 +133,8 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
             object.checksum = Some(object_checksum);
             object
         } else {
-            let object = assemble_object(&requested_parts, &uploaded_parts, checksum, &declared, MIN_PART_LEN)?;
+            let object =
+                validate_and_combine_parts(&requested_parts, &uploaded_parts, checksum, &declared, MIN_PART_LEN)?;
             check_object_length(&access, object.size)?;
             object
         };
@@ -134,7 +142,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         let etag = imported_etag.filter(|etag| etag.parts == object.etag.parts).unwrap_or(object.etag);
         let manifest = ManifestId::random();
         let is_encrypted = attributes.label(VersionLabel::Encryption).is_some();
-        let stored_checksum = sse::encrypt_checksum(data_key.as_ref(), object.checksum.as_ref())?;
+        let stored_checksum = sse::encrypt_checksum_if_keyed(data_key.as_ref(), object.checksum.as_ref())?;
         let reported_checksum =
             object.checksum.as_ref().filter(|object_checksum| checksum.is_some() || !is_omitted(object_checksum));
         let command = |bucket| {
@@ -156,7 +164,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
                 let mut response =
                     build_response(&request, record.version, record.null, &record.etag, reported_checksum);
                 encryption::insert_encryption_headers(response.headers_mut(), &record.attributes, &request.headers);
-                insert_expiration(response.headers_mut(), &bucket_state, &request.key, &record);
+                insert_expiration_header(response.headers_mut(), &bucket_state, &request.key, &record);
                 return Ok(response);
             }
             Ok(ReplicaWriteOutcome::AlreadyReplicated(version)) => {
@@ -215,7 +223,7 @@ pub fn object_url(request: &GatewayRequest) -> String {
         true => format!("{scheme}://{host}/"),
         false => format!("{scheme}://{host}/{}/", request.bucket),
     };
-    url_encode(&mut location, &request.key);
+    push_url_encoded(&mut location, &request.key);
     location
 }
 
@@ -228,10 +236,10 @@ fn build_response(
 ) -> http::Response<axum::body::Body> {
     let mut document = XmlDocument::new("CompleteMultipartUploadResult");
     document
-        .text("Location", &object_url(request))
-        .text("Bucket", &request.bucket)
-        .text("Key", &request.key)
-        .etag("ETag", *etag);
+        .text_element("Location", &object_url(request))
+        .text_element("Bucket", &request.bucket)
+        .text_element("Key", &request.key)
+        .etag_element("ETag", *etag);
     if let Some(checksum) = checksum {
         write_checksum(&mut document, checksum, etag.parts, true);
     }

@@ -20,7 +20,9 @@ pub(super) async fn check_upload_condition(access: &BucketAccess, condition: &Wr
     let Some(header) = conditions::condition_header_name(condition) else { return Ok(()) };
     let level_check =
         access.gateway().cluster_level().require(ClusterLevel::V7, &format!("{header} on CreateMultipartUpload"));
-    level_check.map_err(|error| S3Error::with(Code::NotImplemented, format!("{error}.")).detail("Header", header))?;
+    level_check.map_err(|error| {
+        S3Error::with_message(Code::NotImplemented, format!("{error}.")).with_detail("Header", header)
+    })?;
     metadata::authorize_write_condition(access, condition).await?;
     let current = metadata::load_current_etag(access).await?;
     condition
@@ -36,7 +38,7 @@ pub(super) async fn authorize_upload_condition(
     access: &BucketAccess,
     upload: &ObjectAttributes,
 ) -> Result<WriteCondition, S3Error> {
-    let undecodable = |_| S3Error::with(Code::InternalError, "The upload's condition cannot be decoded.");
+    let undecodable = |_| S3Error::with_message(Code::InternalError, "The upload's condition cannot be decoded.");
     let condition = WriteCondition::from_upload_attributes(upload).map_err(undecodable)?;
     metadata::authorize_write_condition(access, &condition).await?;
     Ok(condition)

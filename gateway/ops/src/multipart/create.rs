@@ -43,14 +43,14 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let attributes = attributes::parse_attribute_headers(&request.headers)?;
     cairn_gateway_protocol::limits::check_stored_headers_size(&attributes)?;
     let acl = RequestedAcl::from_headers(&request.headers)?;
-    let tags = TagSet::from_headers(&request.headers)?.encode();
+    let tags = TagSet::from_headers(&request.headers)?.encode_unless_empty();
     access.authorize_new_object_acl(&acl).await?;
     let lock = metadata::authorize_requested_lock(&access, &request.headers).await?;
     if tags.is_some() {
         access.authorize_new_object_tags().await?;
     }
     let provenance = replica::parse_write_provenance(&access, &request)?;
-    replica::authorize_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
+    replica::authorize_if_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
     let checksum = checksum::parse_upload_checksum(&request.headers)?;
     let condition = conditions::parse_write_condition(&request.headers)?;
     check_upload_condition(&access, &condition).await?;
@@ -86,7 +86,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let mut attempts_left = MAX_ATTEMPTS;
     let stored_attributes = loop {
         let encryption = ObjectEncryption::for_request(&access, &request.headers).await?;
-        let stored_attributes = sse::encrypt_attributes(encryption.as_ref(), attributes.clone(), None)?;
+        let stored_attributes = sse::encrypt_attributes_if_enabled(encryption.as_ref(), attributes.clone(), None)?;
         let bucket_state = access.loaded_bucket();
         let result = match sse::is_encryption_current(&access, encryption.as_ref()) {
             true => access.submit_under_settings(&bucket_state, |bucket| command(bucket, &stored_attributes)).await?,
@@ -102,14 +102,17 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
                 let problem = format!(
                     "The bucket has too many open multipart uploads: the limit is {bucket_limit}. Complete or abort some."
                 );
-                return Err(S3Error::with(Code::InvalidRequest, problem));
+                return Err(S3Error::with_message(Code::InvalidRequest, problem));
             }
             Err(Rejection::TooManyUploads) => return Err(too_many_uploads_error(&access)),
             Err(rejection) => return Err(metadata::rejection_to_error(rejection, &request.key)),
         }
     };
     let mut document = XmlDocument::new("InitiateMultipartUploadResult");
-    document.text("Bucket", &request.bucket).text("Key", &request.key).display("UploadId", upload);
+    document
+        .text_element("Bucket", &request.bucket)
+        .text_element("Key", &request.key)
+        .display_element("UploadId", upload);
     let mut response = document.into_response();
     let headers = response.headers_mut();
     insert_abort_date(headers, &access.loaded_bucket(), &request.key, now_ms());
@@ -129,11 +132,11 @@ async fn upload_limit_for_group(access: &BucketAccess) -> Result<u32, S3Error> {
     if user_limit == 0 {
         return Ok(0);
     }
-    let client = access.gateway().client(access.pass());
+    let client = access.gateway().client(access.authorized_pass());
     let user = access.caller().id;
     let allowance_cache = access.gateway().upload_allowances();
     let name = format!("{user} {}", access.directory_entry().group);
-    if let Some(allowance) = allowance_cache.get(&name) {
+    if let Some(allowance) = allowance_cache.get_unexpired(&name) {
         return Ok(allowance);
     }
     let others: Vec<_> =
@@ -158,5 +161,5 @@ async fn upload_limit_for_group(access: &BucketAccess) -> Result<u32, S3Error> {
 fn too_many_uploads_error(access: &BucketAccess) -> S3Error {
     let limit = access.gateway().settings().bounds.open_uploads_per_user;
     let problem = format!("You have too many open multipart uploads: the limit is {limit}. Complete or abort some.");
-    S3Error::with(Code::InvalidRequest, problem)
+    S3Error::with_message(Code::InvalidRequest, problem)
 }

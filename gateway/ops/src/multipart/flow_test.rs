@@ -13,7 +13,7 @@ const ALL_ATTRIBUTES: (&str, &str) = ("x-amz-object-attributes", "ETag,Checksum,
 
 async fn create_upload(cluster: &InMemoryCluster, key: &str, headers: &[(&str, &str)]) -> String {
     let response = cluster.send("POST", &format!("/bucket/{key}?uploads"), headers, "").await.unwrap();
-    response.xml_element("UploadId").to_owned()
+    response.xml_element_text("UploadId").to_owned()
 }
 
 async fn upload_part(
@@ -37,7 +37,7 @@ fn complete_document(parts: &[(u16, &Bytes)], checksum: Option<&str>) -> String 
     let part = |(number, bytes): &(u16, &Bytes)| {
         let checksum = checksum.map_or(String::new(), |name| {
             let algorithm = checksum::algorithm_from_name(name).unwrap();
-            let value = checksum::encode_checksum(&checksum::compute(algorithm, bytes), None);
+            let value = checksum::format_checksum_base64(&checksum::compute(algorithm, bytes), None);
             format!("<Checksum{name}>{value}</Checksum{name}>")
         });
         format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{}\"</ETag>{checksum}</Part>", md5_hex(bytes))
@@ -60,16 +60,16 @@ async fn parts_become_an_object() {
     let target = format!("/bucket/key?uploadId={id}");
     let list = cluster.send("GET", &target, &[], "").await.unwrap();
     assert_eq!(list.text().matches("<Part>").count(), 3);
-    assert_eq!((list.xml_element("IsTruncated"), list.xml_element("DisplayName")), ("false", "Ann"));
+    assert_eq!((list.xml_element_text("IsTruncated"), list.xml_element_text("DisplayName")), ("false", "Ann"));
     let page = cluster.send("GET", &format!("{target}&max-parts=1&part-number-marker=2"), &[], "").await.unwrap();
-    assert_eq!((page.xml_element("PartNumber"), page.xml_element("IsTruncated")), ("3", "true"));
-    assert_eq!(page.xml_element("NextPartNumberMarker"), "3");
+    assert_eq!((page.xml_element_text("PartNumber"), page.xml_element_text("IsTruncated")), ("3", "true"));
+    assert_eq!(page.xml_element_text("NextPartNumberMarker"), "3");
 
     let completion_body = complete_document(&[(2, &bodies[0]), (3, &bodies[1]), (7, &bodies[2])], None);
     let completion = cluster.send("POST", &target, &[], completion_body.clone()).await.unwrap();
     let digests: Vec<u8> = bodies.iter().flat_map(|body| Md5::digest(body).to_vec()).collect();
     let expected = format!("{}-3", md5_hex(&digests));
-    assert_eq!(completion.xml_element("ETag"), format!("&quot;{expected}&quot;"));
+    assert_eq!(completion.xml_element_text("ETag"), format!("&quot;{expected}&quot;"));
     let whole = Bytes::from(bodies.concat());
     let response = cluster.send("GET", "/bucket/key", &[], "").await.unwrap();
     assert_eq!(
@@ -104,11 +104,11 @@ async fn parts_become_an_object() {
     assert_eq!(cluster.send_expecting_error("GET", "/bucket/key?partNumber=5", &[], "").await, "InvalidPartNumber");
 
     let response = cluster.send("GET", "/bucket/key?attributes", &[ALL_ATTRIBUTES], "").await.unwrap();
-    assert_eq!((response.xml_element("ETag"), response.xml_element("PartsCount")), (&*expected, "3"));
+    assert_eq!((response.xml_element_text("ETag"), response.xml_element_text("PartsCount")), (&*expected, "3"));
     assert_eq!(response.text().matches("<Part>").count(), 3);
     let page = [ALL_ATTRIBUTES, ("x-amz-max-parts", "1"), ("x-amz-part-number-marker", "3")];
     let response = cluster.send("GET", "/bucket/key?attributes", &page, "").await.unwrap();
-    assert_eq!((response.xml_element("PartNumber"), response.xml_element("IsTruncated")), ("7", "false"));
+    assert_eq!((response.xml_element_text("PartNumber"), response.xml_element_text("IsTruncated")), ("7", "false"));
 }
 
 #[tokio::test]
@@ -189,7 +189,8 @@ async fn checksums_of_every_kind_are_stored_and_returned() {
     ];
     for (name, kind) in kinds {
         let algorithm = checksum::algorithm_from_name(name).unwrap();
-        let encoded_checksum = |bytes: &[u8]| checksum::encode_checksum(&checksum::compute(algorithm, bytes), None);
+        let encoded_checksum =
+            |bytes: &[u8]| checksum::format_checksum_base64(&checksum::compute(algorithm, bytes), None);
         let header = checksum::header_name(algorithm);
         let declared = [("x-amz-checksum-algorithm", name), ("x-amz-checksum-type", kind)];
         let id = create_upload(&cluster, "key", &declared).await;
@@ -205,7 +206,7 @@ async fn checksums_of_every_kind_are_stored_and_returned() {
         } else {
             let values = bodies.each_ref().map(|body| checksum::compute(algorithm, body).value);
             let composite = checksum::combine_composite(algorithm, values.iter().map(|value| &value[..]));
-            checksum::encode_checksum(&composite, Some(3))
+            checksum::format_checksum_base64(&composite, Some(3))
         };
         let target = format!("/bucket/key?uploadId={id}");
         let completion_body = complete_document(&numbered, Some(name));
@@ -220,7 +221,7 @@ async fn checksums_of_every_kind_are_stored_and_returned() {
         );
         let completion = cluster.send("POST", &target, &[(header.as_str(), &expected)], completion_body).await.unwrap();
         assert_eq!(
-            (completion.xml_element(&format!("Checksum{name}")), completion.xml_element("ChecksumType")),
+            (completion.xml_element_text(&format!("Checksum{name}")), completion.xml_element_text("ChecksumType")),
             (&*expected, kind)
         );
 
@@ -237,7 +238,7 @@ async fn checksums_of_every_kind_are_stored_and_returned() {
         // The part count is omitted here, unlike in the HEAD and GET headers.
         let bare = expected.strip_suffix("-3").unwrap_or(&expected);
         assert_eq!(
-            (response.xml_element(&format!("Checksum{name}")), response.xml_element("ChecksumType")),
+            (response.xml_element_text(&format!("Checksum{name}")), response.xml_element_text("ChecksumType")),
             (bare, kind)
         );
     }
@@ -273,8 +274,8 @@ async fn parts_are_copied_from_objects() {
             let headers = [("x-amz-copy-source", "bucket/from"), ("x-amz-copy-source-range", &*span)];
             let response = cluster.send("PUT", &target, &headers, "").await.unwrap();
             let part_digest = md5_hex(&body[range.clone()]);
-            assert_eq!(response.xml_element("ETag"), format!("&quot;{part_digest}&quot;"));
-            let sum = response.xml_element("ChecksumCRC32C");
+            assert_eq!(response.xml_element_text("ETag"), format!("&quot;{part_digest}&quot;"));
+            let sum = response.xml_element_text("ChecksumCRC32C");
             let sum = if sum.is_empty() { String::new() } else { format!("<ChecksumCRC32C>{sum}</ChecksumCRC32C>") };
             completion_body
                 .push_str(&format!("<Part><PartNumber>{number}</PartNumber><ETag>{part_digest}</ETag>{sum}</Part>"));
@@ -302,7 +303,7 @@ async fn parts_are_copied_from_objects() {
     assert_eq!(copy("bucket/small", "bytes=1-4").await, Ok(StatusCode::OK));
     assert_eq!(copy("bucket/none", "bytes=1-4").await, Err("NoSuchKey"));
     let whole = cluster.send("PUT", &target, &[("x-amz-copy-source", "bucket/small")], "").await.unwrap();
-    assert_eq!(whole.xml_element("ETag"), format!("&quot;{}&quot;", md5_hex(b"01234")));
+    assert_eq!(whole.xml_element_text("ETag"), format!("&quot;{}&quot;", md5_hex(b"01234")));
 }
 
 #[tokio::test]
@@ -316,11 +317,11 @@ async fn the_location_follows_the_scheme_and_style_of_the_request() {
     ] {
         let headers = [("host", host), ("x-forwarded-proto", scheme)];
         let response = cluster.send("POST", &format!("{target}?uploads"), &headers, "").await.unwrap();
-        let target = format!("{target}?uploadId={}", response.xml_element("UploadId"));
+        let target = format!("{target}?uploadId={}", response.xml_element_text("UploadId"));
         let part = pseudorandom_bytes(10, 1);
         cluster.send("PUT", &format!("{target}&partNumber=1"), &headers, part.clone()).await.unwrap();
         let completion = cluster.send("POST", &target, &headers, complete_document(&[(1, &part)], None)).await.unwrap();
-        assert_eq!(completion.xml_element("Location"), location);
+        assert_eq!(completion.xml_element_text("Location"), location);
     }
 }
 
@@ -347,7 +348,7 @@ async fn open_uploads_are_listed() {
     let all = list("").await;
     assert_eq!(all.text().matches("<Upload>").count(), 5);
     assert!(ids.iter().all(|id| all.text().contains(id.as_str())));
-    assert_eq!((all.xml_element("DisplayName"), all.xml_element("IsTruncated")), ("Ann", "false"));
+    assert_eq!((all.xml_element_text("DisplayName"), all.xml_element_text("IsTruncated")), ("Ann", "false"));
     let folded = list("delimiter=/&encoding-type=url").await;
     assert_eq!(folded.text().matches("<Upload>").count(), 3);
     assert!(folded.text().contains("<CommonPrefixes><Prefix>a/</Prefix></CommonPrefixes>"));
@@ -358,11 +359,11 @@ async fn open_uploads_are_listed() {
     loop {
         let page = list(&format!("max-uploads=1&{markers}")).await;
         response += page.text().matches("<Upload>").count();
-        if page.xml_element("IsTruncated") == "false" {
+        if page.xml_element_text("IsTruncated") == "false" {
             break;
         }
-        let key = page.xml_element("NextKeyMarker").replace(' ', "%20");
-        let id = page.xml_element("NextUploadIdMarker");
+        let key = page.xml_element_text("NextKeyMarker").replace(' ', "%20");
+        let id = page.xml_element_text("NextUploadIdMarker");
         markers = format!("key-marker={key}&upload-id-marker={id}");
     }
     assert_eq!(response, 5);
@@ -382,7 +383,7 @@ async fn a_copy_of_a_multipart_object_is_single_part_in_any_group() {
     cluster.send("POST", &format!("/bucket/key?uploadId={id}"), &[], completion_body).await.unwrap();
     let from = ("x-amz-copy-source", "bucket/key");
     let body = Bytes::from(bodies.concat());
-    let crc32 = checksum::encode_checksum(&checksum::compute(ChecksumAlgorithm::Crc32, &body), None);
+    let crc32 = checksum::format_checksum_base64(&checksum::compute(ChecksumAlgorithm::Crc32, &body), None);
     let mut groups = std::collections::BTreeSet::new();
     // A bucket's group depends on its name, so some of these buckets are in the other group.
     for bucket in ["bucket", "bucket0", "bucket1", "bucket2", "bucket3", "bucket4", "bucket5", "bucket6", "bucket7"] {
@@ -393,9 +394,9 @@ async fn a_copy_of_a_multipart_object_is_single_part_in_any_group() {
         for key in ["a", "b/c", "%C3%BC"] {
             let target = format!("/{bucket}/to/{key}");
             let response = cluster.send("PUT", &target, &[from], "").await.unwrap();
-            assert_eq!(response.xml_element("ETag"), format!("&quot;{}&quot;", md5_hex(&body)));
+            assert_eq!(response.xml_element_text("ETag"), format!("&quot;{}&quot;", md5_hex(&body)));
             assert_eq!(
-                (response.xml_element("ChecksumCRC32"), response.xml_element("ChecksumType")),
+                (response.xml_element_text("ChecksumCRC32"), response.xml_element_text("ChecksumType")),
                 (&*crc32, "FULL_OBJECT")
             );
             let response = cluster.send("GET", &target, &[("x-amz-checksum-mode", "ENABLED")], "").await.unwrap();
@@ -403,7 +404,7 @@ async fn a_copy_of_a_multipart_object_is_single_part_in_any_group() {
             assert_eq!(response.header("x-amz-checksum-type"), "FULL_OBJECT");
         }
         let response = cluster.send("GET", &format!("/{bucket}/to/a?attributes"), &[ALL_ATTRIBUTES], "").await.unwrap();
-        assert_eq!(response.xml_element("PartsCount"), "");
+        assert_eq!(response.xml_element_text("PartsCount"), "");
     }
     assert_eq!(groups.len(), 2);
 }
@@ -421,10 +422,10 @@ async fn an_upload_without_an_algorithm_gets_the_default_one_over_the_whole_obje
         let id = create_upload(&cluster, "key", &[]).await;
         for (number, body) in &numbered {
             let response = upload_part(&cluster, "key", &id, *number, sdk.as_slice(), (*body).clone()).await;
-            let part_digest = checksum::encode_checksum(&checksum::compute(algorithm, body), None);
+            let part_digest = checksum::format_checksum_base64(&checksum::compute(algorithm, body), None);
             assert_eq!(response.header(header.as_str()), part_digest);
         }
-        let whole = checksum::encode_checksum(&checksum::compute(algorithm, &bodies.concat()), None);
+        let whole = checksum::format_checksum_base64(&checksum::compute(algorithm, &bodies.concat()), None);
         let target = format!("/bucket/key?uploadId={id}");
         let completion_body = complete_document(&numbered, None);
         let composite = [("x-amz-checksum-type", "COMPOSITE")];
@@ -434,7 +435,10 @@ async fn an_upload_without_an_algorithm_gets_the_default_one_over_the_whole_obje
         );
         let completion = cluster.send("POST", &target, &[(header.as_str(), &whole)], completion_body).await.unwrap();
         assert_eq!(
-            (completion.xml_element(checksum::xml_element_name(algorithm)), completion.xml_element("ChecksumType")),
+            (
+                completion.xml_element_text(checksum::xml_element_name(algorithm)),
+                completion.xml_element_text("ChecksumType")
+            ),
             (&*whole, "FULL_OBJECT")
         );
         let response = cluster.send("HEAD", "/bucket/key", &[mode], "").await.unwrap();

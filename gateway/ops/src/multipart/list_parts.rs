@@ -41,13 +41,16 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         parts.clear();
     }
     let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, false).await?;
-    parts.iter_mut().for_each(|part| sse::decrypt_checksum(data_key.as_ref(), &mut part.checksum));
+    parts.iter_mut().for_each(|part| sse::decrypt_or_clear_checksum(data_key.as_ref(), &mut part.checksum));
     if super::checksum::hides_default_checksum(upload.checksum, &request.headers) {
         for part in &mut parts {
             part.checksum.take_if(|stored| stored.algorithm == checksum::DEFAULT_ALGORITHM);
         }
     }
-    let names = [gateway.display_name(upload_initiator(&upload)).await?, gateway.display_name(upload.owner).await?];
+    let names = [
+        gateway.look_up_display_name(upload_initiator(&upload)).await?,
+        gateway.look_up_display_name(upload.owner).await?,
+    ];
     let page = PartListPage { after, max_parts, parts, is_truncated: more && max_parts > 0 };
     let mut response = build_document(&request.bucket, &upload, &names, &page).into_response();
     insert_abort_date(response.headers_mut(), &access.loaded_bucket(), &request.key, upload.initiated_ms);
@@ -59,40 +62,40 @@ fn parse_part_marker(query: &RequestParams) -> Result<u16, S3Error> {
     let Some(text) = non_empty_param(query, "part-number-marker") else { return Ok(0) };
     match text.parse::<u32>() {
         Ok(number) => Ok(u16::try_from(number).unwrap_or(u16::MAX)),
-        Err(_) => Err(S3Error::with(
+        Err(_) => Err(S3Error::with_message(
             Code::InvalidArgument,
             format!("Argument part-number-marker must be an integer between 0 and {}", i32::MAX),
         )
-        .detail("ArgumentName", "part-number-marker")
-        .detail("ArgumentValue", text)),
+        .with_detail("ArgumentName", "part-number-marker")
+        .with_detail("ArgumentValue", text)),
     }
 }
 
 /// Builds the response. `names` holds the display names of the upload's initiator and owner.
 fn build_document(bucket: &str, upload: &UploadRecord, names: &[String; 2], page: &PartListPage) -> XmlDocument {
     let mut document = XmlDocument::with_capacity("ListPartsResult", 1024 + 256 * page.parts.len());
-    document.text("Bucket", bucket).text("Key", &upload.key).display("UploadId", upload.id);
+    document.text_element("Bucket", bucket).text_element("Key", &upload.key).display_element("UploadId", upload.id);
     write_user(&mut document, "Initiator", upload_initiator(upload), &names[0]);
     write_user(&mut document, "Owner", upload.owner, &names[1]);
-    document.text("StorageClass", storage_class::from_attributes(&upload.attributes));
+    document.text_element("StorageClass", storage_class::from_attributes(&upload.attributes));
     let next = page.parts.last().map_or(page.after, |part| part.number);
     document
-        .display("PartNumberMarker", page.after)
-        .display("NextPartNumberMarker", next)
-        .display("MaxParts", page.max_parts)
-        .display("IsTruncated", page.is_truncated);
+        .display_element("PartNumberMarker", page.after)
+        .display_element("NextPartNumberMarker", next)
+        .display_element("MaxParts", page.max_parts)
+        .display_element("IsTruncated", page.is_truncated);
     if let Some((algorithm, kind)) = upload.checksum {
         document
-            .text("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
-            .text("ChecksumType", checksum_type_name(kind));
+            .text_element("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
+            .text_element("ChecksumType", checksum_type_name(kind));
     }
     for part in &page.parts {
         document
             .open("Part")
-            .display("PartNumber", part.number)
-            .time("LastModified", part.modified_ms)
-            .etag("ETag", ETag { md5: part.md5, parts: None })
-            .display("Size", part.size);
+            .display_element("PartNumber", part.number)
+            .time_element("LastModified", part.modified_ms)
+            .etag_element("ETag", ETag { md5: part.md5, parts: None })
+            .display_element("Size", part.size);
         if let Some(checksum) = &part.checksum {
             write_checksum(&mut document, checksum, None, false);
         }

@@ -64,7 +64,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         let UploadEntry::Upload(upload) = entry else { continue };
         for user in [upload.owner, upload_initiator(upload)] {
             if let Entry::Vacant(vacant) = names.entry(user) {
-                vacant.insert(gateway.display_name(user).await?);
+                vacant.insert(gateway.look_up_display_name(user).await?);
             }
         }
     }
@@ -92,9 +92,9 @@ impl ListUploadsParams {
         let after_upload = match self.upload_id_marker.as_str() {
             "" => None,
             text => Some(text.parse().map_err(|_| {
-                S3Error::with(Code::InvalidArgument, "Invalid uploadId marker")
-                    .detail("ArgumentName", "upload-id-marker")
-                    .detail("ArgumentValue", text)
+                S3Error::with_message(Code::InvalidArgument, "Invalid uploadId marker")
+                    .with_detail("ArgumentName", "upload-id-marker")
+                    .with_detail("ArgumentValue", text)
             })?),
         };
         let is_common_prefix = self.delimiter.as_ref().is_some_and(|delimiter| {
@@ -118,24 +118,24 @@ fn build_document(
 ) -> XmlDocument {
     let mut document = XmlDocument::with_capacity("ListMultipartUploadsResult", 1024 + 512 * entries.len());
     document
-        .text("Bucket", bucket)
-        .encoded_text("KeyMarker", &params.key_marker, params.encoding)
-        .text("UploadIdMarker", &params.upload_id_marker);
+        .text_element("Bucket", bucket)
+        .encoded_element("KeyMarker", &params.key_marker, params.encoding)
+        .text_element("UploadIdMarker", &params.upload_id_marker);
     // S3 sends these elements on the last page too.
     let (key, upload) = match entries.last().filter(|_| more) {
         Some(UploadEntry::Upload(upload)) => (upload.key.as_str(), upload.id.to_string()),
         Some(UploadEntry::CommonPrefix(prefix)) => (prefix.as_str(), String::new()),
         None => ("", String::new()),
     };
-    document.encoded_text("NextKeyMarker", key, params.encoding).text("NextUploadIdMarker", &upload);
-    document.encoded_text("Prefix", &params.prefix, params.encoding);
+    document.encoded_element("NextKeyMarker", key, params.encoding).text_element("NextUploadIdMarker", &upload);
+    document.encoded_element("Prefix", &params.prefix, params.encoding);
     if let Some(delimiter) = &params.delimiter {
-        document.encoded_text("Delimiter", delimiter, params.encoding);
+        document.encoded_element("Delimiter", delimiter, params.encoding);
     }
     if params.encoding != KeyEncoding::Plain {
-        document.text("EncodingType", "url");
+        document.text_element("EncodingType", "url");
     }
-    document.display("MaxUploads", params.max_uploads).display("IsTruncated", more);
+    document.display_element("MaxUploads", params.max_uploads).display_element("IsTruncated", more);
     for entry in entries {
         if let UploadEntry::Upload(upload) = entry {
             write_upload(&mut document, upload, params.encoding, names);
@@ -143,7 +143,7 @@ fn build_document(
     }
     for entry in entries {
         if let UploadEntry::CommonPrefix(prefix) = entry {
-            document.open("CommonPrefixes").encoded_text("Prefix", prefix, params.encoding).close();
+            document.open("CommonPrefixes").encoded_element("Prefix", prefix, params.encoding).close();
         }
     }
     document
@@ -155,16 +155,16 @@ fn write_upload(
     encoding: KeyEncoding,
     names: &BTreeMap<UserId, String>,
 ) {
-    document.open("Upload").encoded_text("Key", &upload.key, encoding).display("UploadId", upload.id);
+    document.open("Upload").encoded_element("Key", &upload.key, encoding).display_element("UploadId", upload.id);
     for (role, user) in [("Initiator", upload_initiator(upload)), ("Owner", upload.owner)] {
         write_user(document, role, user, names.get(&user).map_or("", String::as_str));
     }
     let class = storage_class::from_attributes(&upload.attributes);
-    document.text("StorageClass", class).time("Initiated", upload.initiated_ms);
+    document.text_element("StorageClass", class).time_element("Initiated", upload.initiated_ms);
     if let Some((algorithm, kind)) = upload.checksum {
         document
-            .text("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
-            .text("ChecksumType", checksum_type_name(kind));
+            .text_element("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
+            .text_element("ChecksumType", checksum_type_name(kind));
     }
     document.close();
 }

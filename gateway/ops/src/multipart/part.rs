@@ -39,7 +39,7 @@ pub async fn commit_part(
         NewBody::Chunks { id, .. } | NewBody::Inline { id, .. } => *id,
         NewBody::Empty => ManifestId::random(),
     };
-    let checksum = sse::encrypt_checksum(target.data_key.as_ref(), stored.checksum.as_ref())?;
+    let checksum = sse::encrypt_checksum_if_keyed(target.data_key.as_ref(), stored.checksum.as_ref())?;
     let stores_digests =
         target.data_key.is_none() && stored.size > 0 && target.access.gateway().cluster_level() >= ClusterLevel::V6;
     let upload = target.upload;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_data::{DataKey, ReadPlan};
 use cairn_gateway_protocol::checksum::{self, ChecksumHasher, DEFAULT_ALGORITHM};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_response};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_response};
 use cairn_storage_api::meta::command::CompletedPartRef;
 use cairn_storage_api::meta::record::{Checksum, PartRecord, StoredBody};
 use futures::StreamExt;
@@ -45,7 +45,7 @@ async fn read_and_checksum_part(
     let mut hasher = ChecksumHasher::new(DEFAULT_ALGORITHM);
     if let Some(last) = part.size.checked_sub(1) {
         // Parts are never stored inline.
-        let StoredBody::Manifest(manifest) = &part.body else { return Err(unexpected_response(&part.body)) };
+        let StoredBody::Manifest(manifest) = &part.body else { return Err(log_unexpected_response(&part.body)) };
         let plan = ReadPlan { manifest: *manifest, spans: Vec::new(), first: 0, last, key: data_key.cloned() };
         let mut buffers = access.gateway().data_path().read_stream(access.directory_entry().group, plan).boxed();
         while let Some(buffer) = buffers.next().await {

@@ -49,7 +49,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     }
     request.trail.record_copy_source_len(object.record.size);
     let may_share = data_key.is_none() && object.key.is_none();
-    let source_bytes = locate::locate_bytes(&object.record, object.bytes, object.key)?;
+    let source_bytes = locate::to_located_range(&object.record, object.bytes, object.key)?;
     // If the source is deleted before its chunks are shared, they must stay readable to be rewritten.
     let _protection = match &source_bytes.location {
         BytesLocation::Chunks(plan) => Some(gateway.data_path().protect_source_from_gc(from.group, plan)),
@@ -57,14 +57,14 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     };
     let length = source_bytes.len();
     if length > MAX_COPY_LEN {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidRequest,
             format!(
                 "The specified copy source is larger than the maximum allowable size for a copy source: {MAX_COPY_LEN}"
             ),
         ));
     }
-    metadata::check_quota(&access, length, Some((id, number))).await?;
+    metadata::precheck_quota_if_large(&access, length, Some((id, number))).await?;
     let algorithm = upload.checksum.map_or(DEFAULT_ALGORITHM, |(algorithm, _)| algorithm);
     let target = PartTarget { access: &access, bucket_entry: &bucket_entry, upload: id, number, data_key };
     let record = if may_share
@@ -91,7 +91,9 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     };
 
     let mut document = XmlDocument::new("CopyPartResult");
-    document.time("LastModified", record.modified_ms).etag("ETag", ETag { md5: record.md5, parts: None });
+    document
+        .time_element("LastModified", record.modified_ms)
+        .etag_element("ETag", ETag { md5: record.md5, parts: None });
     if let Some(checksum) = record.checksum.as_ref().filter(|_| !hides_default_checksum(upload.checksum, headers)) {
         write_checksum(&mut document, checksum, None, false);
     }

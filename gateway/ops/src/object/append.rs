@@ -30,7 +30,7 @@ use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use md5::{Digest, Md5};
 
-use super::response::{insert_checksum, insert_etag, insert_expiration};
+use super::response::{insert_checksum_headers, insert_etag, insert_expiration_header};
 use super::{check_object_length, check_put_length, conditions, metadata, put_object};
 
 const OBJECT_SIZE_HEADER: HeaderName = HeaderName::from_static("x-amz-object-size");
@@ -54,16 +54,16 @@ fn parse_write_offset(headers: &HeaderMap) -> Result<u64, S3Error> {
     let text = headers.get(WRITE_OFFSET_HEADER).map_or(&b""[..], |value| value.as_bytes());
     let digits = std::str::from_utf8(text).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
-        S3Error::with(Code::InvalidArgument, "The write offset must be a non-negative integer.")
-            .detail("ArgumentName", WRITE_OFFSET_HEADER)
-            .detail("ArgumentValue", String::from_utf8_lossy(text))
+        S3Error::with_message(Code::InvalidArgument, "The write offset must be a non-negative integer.")
+            .with_detail("ArgumentName", WRITE_OFFSET_HEADER)
+            .with_detail("ArgumentValue", String::from_utf8_lossy(text))
     })
 }
 
 /// Appends to an object. Validates the request before reading the body; the state machine checks it again at commit.
 pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     if request.version != RequestedVersion::Current {
-        return Err(S3Error::with(Code::InvalidArgument, "This operation does not accept a version-id."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
     let offset = parse_write_offset(&request.headers)?;
     let condition = conditions::parse_write_condition(&request.headers)?;
@@ -96,7 +96,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         return Err(Code::TooManyParts.into());
     }
     sse::check_append_encryption(&access, &object.record.attributes, &headers).await?;
-    let object = sse::decrypt_object(&access, object, None).await?;
+    let object = sse::unseal_key_and_metadata(&access, object, None).await?;
     let record = object.record;
     let data_key = object.key;
     let mut incoming = IncomingBody::from_headers(&headers, payload, body.into_body())?;
@@ -126,7 +126,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         .and_then(|moved_inline_body| data_path.protect_from_gc(bucket_entry.group, &moved_inline_body.body));
     let etag = ETag { md5: appended_etag_digest(&record.etag, &stored.md5), parts: Some(part_count + 1) };
     let object_checksum = appended_checksum(&record, stored.checksum.as_ref(), stored.size);
-    let seal_checksum = |checksum: Option<&Checksum>| sse::encrypt_checksum(data_key.as_ref(), checksum);
+    let seal_checksum = |checksum: Option<&Checksum>| sse::encrypt_checksum_if_keyed(data_key.as_ref(), checksum);
     let part_checksum = seal_checksum(stored.checksum.as_ref())?;
     let object_checksum = seal_checksum(object_checksum.as_ref())?;
     let manifest = ManifestId::random();
@@ -155,10 +155,10 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
             insert_object_size(response.headers_mut(), &headers, &record);
-            insert_expiration(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
+            insert_expiration_header(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
             sse::insert_new_object_headers(response.headers_mut(), &record.attributes, &headers);
             if let Some(checksum) = &stored.checksum {
-                insert_checksum(checksum, None, response.headers_mut());
+                insert_checksum_headers(checksum, None, response.headers_mut());
             }
             Ok(response)
         }
@@ -221,7 +221,10 @@ async fn load_current_version(access: &BucketAccess) -> Result<(Arc<DirectoryEnt
 }
 
 fn versioned_bucket_error() -> S3Error {
-    S3Error::with(Code::InvalidBucketState, "Appending is not supported in a bucket that has ever had versioning.")
+    S3Error::with_message(
+        Code::InvalidBucketState,
+        "Appending is not supported in a bucket that has ever had versioning.",
+    )
 }
 
 /// Checks that the headers of an append do not try to change the object's metadata or storage class.
@@ -238,7 +241,7 @@ fn check_append_headers(headers: &HeaderMap, record: &VersionRecord) -> Result<(
         Some(name) => {
             let problem =
                 format!("The header {name} is not allowed in an append, which cannot change an object's metadata.");
-            Err(S3Error::with(Code::InvalidRequest, problem).detail("Header", name))
+            Err(S3Error::with_message(Code::InvalidRequest, problem).with_detail("Header", name))
         }
     }
 }

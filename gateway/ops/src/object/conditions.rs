@@ -48,7 +48,7 @@ pub fn quote_etag(etag: &ETag) -> String {
 pub fn parse_write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
     let not_implemented = |name: &str| {
         let message = format!("We don't accept the provided value of {name} header for this API");
-        S3Error::from(Code::NotImplemented).detail("Header", name).detail("additionalMessage", message)
+        S3Error::from(Code::NotImplemented).with_detail("Header", name).with_detail("additionalMessage", message)
     };
     match (condition_header(headers, IF_MATCH), condition_header(headers, IF_NONE_MATCH)) {
         (None, None) => Ok(WriteCondition::Always),
@@ -64,8 +64,8 @@ pub fn parse_write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Er
         (Some(_), None) => Err(not_implemented("If-Match")),
         (None, Some(_)) => Err(not_implemented("If-None-Match")),
         (Some(_), Some(_)) => Err(S3Error::from(Code::NotImplemented)
-            .detail("Header", "If-Match,If-None-Match")
-            .detail("additionalMessage", "Multiple conditional request headers present in the request")),
+            .with_detail("Header", "If-Match,If-None-Match")
+            .with_detail("additionalMessage", "Multiple conditional request headers present in the request")),
     }
 }
 
@@ -229,7 +229,7 @@ pub(crate) fn condition_header_name(condition: &WriteCondition) -> Option<&'stat
 
 /// Builds a 412. Clients such as Python's s3fs choose their exception by its `Condition` element.
 pub(super) fn precondition_failed_error(condition: &str) -> S3Error {
-    S3Error::from(Code::PreconditionFailed).detail("Condition", condition)
+    S3Error::from(Code::PreconditionFailed).with_detail("Condition", condition)
 }
 
 /// Builds a 304 with the headers that RFC 9110, section 15.4.5 requires.

@@ -23,7 +23,7 @@ use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
 use cairn_gateway_protocol::copy_source::{CopySource, MAX_COPY_LEN};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestedVersion;
-use cairn_gateway_protocol::params::has_directive;
+use cairn_gateway_protocol::params::directive_equals;
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_gateway_protocol::{acl, attributes, lock};
@@ -38,7 +38,7 @@ use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{ManifestId, StorageRule, UserId, now_ms};
 use futures::future::Either;
 
-use super::response::{insert_expiration, write_checksum};
+use super::response::{insert_expiration_header, write_checksum};
 use super::{conditions, locate, metadata, sharing, version};
 use crate::object::annotation::copy as annotations;
 
@@ -84,7 +84,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     for attempt in 0..MAX_ATTEMPTS {
         let copy =
             CopyOperation { request: &request, access: &access, source: &source, options: &options, customer_key };
-        let (source_entry, object) = copy.load_source(ByteSelection::Nothing).await?;
+        let (source_entry, object) = copy.load_and_check_source(ByteSelection::Nothing).await?;
         if options.tags.is_none() {
             access.reauthorize_with_tags(TagSet::decode(object.record.attributes.label(VersionLabel::Tags))?).await?;
         }
@@ -97,14 +97,14 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         };
         let encryption = requested_encryption.as_ref().or(fallback_encryption.as_ref());
         if options.must_change_encryption && !sse::differs_from_stored(encryption, &object.record.attributes)? {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::InvalidRequest,
                 "This copy request is illegal because it is trying to copy an object to itself without changing the \
                  object's metadata, storage class, website redirect location or encryption attributes.",
             ));
         }
         let shares_manifest = copy.can_reuse_data_key(&source_entry, &object, encryption)
-            && !source.is_view()
+            && !source.is_history_view()
             && AnnotationSet::from_attributes(&object.record.attributes).is_none()
             && source_entry.group == access.directory_entry().group
             && has_same_digests(&object.record, options.checksum_algorithm(&object.record));
@@ -120,7 +120,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
                 let headers = response.headers_mut();
                 let source = &object.record;
                 version::insert_new_version_id(headers, record.version, record.null);
-                insert_expiration(headers, &access.loaded_bucket(), &request.key, &record);
+                insert_expiration_header(headers, &access.loaded_bucket(), &request.key, &record);
                 version::insert_version_header(
                     headers,
                     version::COPY_SOURCE_VERSION_ID,
@@ -145,7 +145,7 @@ impl CopyOptions {
     fn from_request(request: &GatewayRequest) -> Result<Self, S3Error> {
         let headers = &request.headers;
         let source = CopySource::from_headers(headers)?;
-        let replaces_metadata = has_directive(headers, "x-amz-metadata-directive", "metadata", "REPLACE")?;
+        let replaces_metadata = directive_equals(headers, "x-amz-metadata-directive", "metadata", "REPLACE")?;
         let website_redirect = attributes::parse_website_redirect(headers)?;
         let is_same = source.bucket == request.bucket && source.key == request.key;
         // Copying an older version onto its key is not a self-copy.
@@ -211,10 +211,13 @@ struct CopyOperation<'a> {
 
 impl CopyOperation<'_> {
     /// Fetches and decrypts the source's metadata, and checks its conditions and size limit.
-    async fn load_source(&self, selection: ByteSelection) -> Result<(Arc<DirectoryEntry>, DecryptedObject), S3Error> {
+    async fn load_and_check_source(
+        &self,
+        selection: ByteSelection,
+    ) -> Result<(Arc<DirectoryEntry>, DecryptedObject), S3Error> {
         let (mut entry, mut object) = metadata::load_and_unseal(self.source, selection, self.customer_key).await?;
         if self.options.tags.is_none() && object.record.attributes.label(VersionLabel::Tags).is_some() {
-            self.source.authorize_also(self.options.source.tags_action(), self.source.key()).await?;
+            self.source.authorize_extra_action_on(self.options.source.tags_action(), self.source.key()).await?;
             self.access.authorize_new_object_tags().await?;
             // Query again: policy conditions on the object itself are evaluated with the response.
             (entry, object) = metadata::load_and_unseal(self.source, selection, self.customer_key).await?;
@@ -225,7 +228,7 @@ impl CopyOperation<'_> {
             new_attributes.as_ref().unwrap_or(&object.record.attributes),
         )?;
         if object.record.size > MAX_COPY_LEN {
-            return Err(S3Error::with(
+            return Err(S3Error::with_message(
                 Code::InvalidRequest,
                 format!(
                     "The specified copy source is larger than the maximum allowable size for a copy source: \
@@ -243,7 +246,7 @@ impl CopyOperation<'_> {
         let (owner, acl) = self.access.new_object_owner_and_acl(&self.options.acl);
         let lock = self.options.lock.encode_for_object(self.access.loaded_bucket().lock.as_ref(), now_ms());
         let tags = match &self.options.tags {
-            Some(tags) => tags.encode(),
+            Some(tags) => tags.encode_unless_empty(),
             None => source.attributes.label(VersionLabel::Tags).cloned(),
         };
         // The storage class is not inherited: without the header, the copy gets the default.
@@ -323,7 +326,7 @@ impl CopyOperation<'_> {
     ) -> Result<(UploadedBody, Option<SharedChunks>), S3Error> {
         let record = &object.record;
         let target = self.access.directory_entry().group;
-        let source_bytes = locate::locate_bytes(record, object.bytes.clone(), object.key.clone())?;
+        let source_bytes = locate::to_located_range(record, object.bytes.clone(), object.key.clone())?;
         let size = source_bytes.len();
         let algorithm = self.options.checksum_algorithm(record);
         // Copied annotations are encrypted under the new data key.
@@ -373,7 +376,7 @@ impl CopyOperation<'_> {
         may_share: bool,
     ) -> Result<CopyOutcome, S3Error> {
         let Self { access, options, .. } = self;
-        let (source_entry, object) = self.load_source(ByteSelection::All).await?;
+        let (source_entry, object) = self.load_and_check_source(ByteSelection::All).await?;
         let DecryptedObject { record, key, .. } = &object;
         let has_other_tags =
             record.attributes.label(VersionLabel::Tags) != authorized_record.attributes.label(VersionLabel::Tags);
@@ -382,13 +385,13 @@ impl CopyOperation<'_> {
         }
         // A self-copy must not undo a concurrent write.
         let is_self_copy = self.source.requested_version() == &RequestedVersion::Current
-            && !self.source.is_view()
+            && !self.source.is_history_view()
             && (source_entry.id, self.source.key()) == (access.directory_entry().id, access.key());
         let condition = match &options.condition {
             WriteCondition::Always if is_self_copy => WriteCondition::ETag(record.etag),
             condition => condition.clone(),
         };
-        metadata::check_quota(access, record.size, None).await?;
+        metadata::precheck_quota_if_large(access, record.size, None).await?;
         if options.copies_annotations(record) {
             annotations::authorize_annotation_copy(self.source, access).await?;
         }
@@ -412,11 +415,11 @@ impl CopyOperation<'_> {
                 (encryption.attributes_sharing_data_key(&metadata, &object)?, key.clone())
             }
             _ => (
-                sse::encrypt_attributes(encryption, metadata, stored.seal)?,
+                sse::encrypt_attributes_if_enabled(encryption, metadata, stored.seal)?,
                 encryption.map(ObjectEncryption::data_key),
             ),
         };
-        let checksum = sse::encrypt_checksum(key.as_ref(), stored.checksum.as_ref())?;
+        let checksum = sse::encrypt_checksum_if_keyed(key.as_ref(), stored.checksum.as_ref())?;
         let id = ManifestId::time_ordered(now_ms());
         let command = |bucket, body: NewBody| {
             let (owner, labels) = self.owner_and_labels(record);
@@ -471,7 +474,7 @@ fn with_labels(mut attributes: ObjectAttributes, labels: &[(VersionLabel, Bytes)
 
 fn build_response(record: &VersionRecord, checksum: Option<&Checksum>) -> http::Response<axum::body::Body> {
     let mut document = XmlDocument::new("CopyObjectResult");
-    document.time("LastModified", record.modified_ms).etag("ETag", record.etag);
+    document.time_element("LastModified", record.modified_ms).etag_element("ETag", record.etag);
     if let Some(checksum) = checksum {
         write_checksum(&mut document, checksum, record.etag.parts, true);
     }
@@ -504,7 +507,7 @@ mod tests {
     #[test]
     fn a_directive_is_copy_or_replace() {
         let read = |headers: &HeaderMap| {
-            has_directive(headers, "x-amz-metadata-directive", "metadata", "REPLACE").map_err(|error| error.code)
+            directive_equals(headers, "x-amz-metadata-directive", "metadata", "REPLACE").map_err(|error| error.code)
         };
         assert_eq!(read(&HeaderMap::new()), Ok(false));
         assert_eq!(read(&headers("COPY")), Ok(false));

@@ -35,12 +35,12 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     };
     let provenance = replica::parse_write_provenance(&access, &request)?;
     if let Some(provenance) = &provenance {
-        replica::authorize_replica(&access, Some(provenance), replica::REPLICATE_DELETE).await?;
+        replica::authorize_if_replica(&access, Some(provenance), replica::REPLICATE_DELETE).await?;
         let is_supported = provenance.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
         if selector != VersionSelector::Current || target.has_precondition() && !is_supported {
             let problem =
                 "The copy of a delete marker cannot have a version id, or a condition but an import's If-Match.";
-            return Err(S3Error::with(Code::InvalidArgument, problem));
+            return Err(S3Error::with_message(Code::InvalidArgument, problem));
         }
     }
     if target.has_precondition() {
@@ -49,17 +49,17 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if let Some(provenance) = &provenance {
         return Box::pin(receive_delete_marker(&access, provenance, &target.condition)).await;
     }
-    if selector == VersionSelector::Current && force_delete::is_requested(&request.headers) {
+    if selector == VersionSelector::Current && force_delete::is_force_delete_requested(&request.headers) {
         Box::pin(force_delete::reject_prefix_delete(&access)).await?;
     }
     let bypass_governance = requests_governance_bypass(&request.headers);
     if bypass_governance {
-        access.authorize_also(BYPASS_GOVERNANCE_ACTION, &target.key).await?;
+        access.authorize_extra_action_on(BYPASS_GOVERNANCE_ACTION, &target.key).await?;
     }
     let deletion =
         match <[_; 1]>::try_from(submit_deletes(&access, &[(target.clone(), selector)], bypass_governance).await?) {
             Ok([result]) => map_delete_result(result, &target)?,
-            Err(results) => return Err(error::unexpected_response(&results)),
+            Err(results) => return Err(error::log_unexpected_response(&results)),
         };
     let mut response = no_content();
     let headers = response.headers_mut();
@@ -108,7 +108,7 @@ async fn receive_delete_marker(
             [Ok(DeleteOutcome::Marked { version, null })] => (!null).then_some(version),
             // An import into a bucket without versioning.
             [Ok(_)] => return Ok(no_content()),
-            _ => return Err(error::unexpected_response(&results)),
+            _ => return Err(error::log_unexpected_response(&results)),
         },
     };
     let mut response = no_content();
@@ -129,7 +129,7 @@ pub(super) async fn submit_deletes(
     };
     match access.submit_command(command).await?.1 {
         Ok(results) if results.len() == targets.len() => Ok(results),
-        Ok(results) => Err(error::unexpected_response(&results)),
+        Ok(results) => Err(error::log_unexpected_response(&results)),
         Err(rejection) => Err(metadata::rejection_to_error(rejection, "")),
     }
 }
@@ -171,8 +171,8 @@ fn parse_optional_header<T>(
     let Some(value) = headers.get(name) else { return Ok(None) };
     value.to_str().ok().and_then(|text| parse(text.trim())).map(Some).ok_or_else(|| {
         S3Error::from(Code::InvalidArgument)
-            .detail("ArgumentName", name)
-            .detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
+            .with_detail("ArgumentName", name)
+            .with_detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
     })
 }
 

@@ -42,7 +42,7 @@ impl Drop for AuditedKeyResults<'_> {
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
     let delete_request = {
-        let document = request.read_document(gateway).await?;
+        let document = request.read_verified_body(gateway).await?;
         DeleteRequest::parse(&document)?
     };
     // Reading the body may have taken long, so authorize the keys against fresh settings.
@@ -160,19 +160,19 @@ fn build_response(delete_request: &DeleteRequest, key_results: &[KeyResult]) -> 
             Ok(_) if delete_request.quiet => {}
             Ok(deletion) => {
                 write_key(document.open("Deleted"), &object.key);
-                document.text_opt("VersionId", object.version_id.as_deref());
+                document.optional_element("VersionId", object.version_id.as_deref());
                 if let DeleteOutcome::Removed { version, null, marker: true }
                 | DeleteOutcome::Marked { version, null } = deletion
                 {
                     let name = format_version_id(*version, *null);
-                    document.text("DeleteMarker", "true").text("DeleteMarkerVersionId", &name);
+                    document.text_element("DeleteMarker", "true").text_element("DeleteMarkerVersionId", &name);
                 }
                 document.close();
             }
             Err(error) => {
                 write_key(document.open("Error"), &object.key);
-                document.text_opt("VersionId", object.version_id.as_deref());
-                document.text("Code", error.code.as_str()).text("Message", error.message()).close();
+                document.optional_element("VersionId", object.version_id.as_deref());
+                document.text_element("Code", error.code.as_str()).text_element("Message", error.message()).close();
             }
         }
     }
@@ -182,9 +182,9 @@ fn build_response(delete_request: &DeleteRequest, key_results: &[KeyResult]) -> 
 /// Writes a `Key` element. Characters that XML cannot represent (sent as references such as `&#x1;`) are replaced,
 /// which can make keys look alike, so such a key is also written URL-encoded as `EncodedKey`.
 fn write_key(document: &mut XmlDocument, key: &str) {
-    document.text("Key", key);
+    document.text_element("Key", key);
     if !is_xml_representable(key) {
-        document.encoded_text("EncodedKey", key, KeyEncoding::Url);
+        document.encoded_element("EncodedKey", key, KeyEncoding::Url);
     }
 }
 

@@ -187,7 +187,7 @@ async fn a_copy_has_the_source_bytes_and_follows_the_metadata_directive() {
         put(&cluster, "/bucket/from", &headers, body.clone()).await;
         let from = ("x-amz-copy-source", "/bucket/from");
         let copied = put(&cluster, "/bucket/to", &[from], "").await;
-        assert_eq!(copied.xml_element("ETag"), quoted_md5(&body).replace('"', "&quot;"));
+        assert_eq!(copied.xml_element_text("ETag"), quoted_md5(&body).replace('"', "&quot;"));
         let response = get(&cluster, "/bucket/to", &[]).await;
         assert_eq!(response.body, body);
         assert_eq!((response.header("content-type"), response.header("x-amz-meta-a")), ("audio/ogg", "b"));
@@ -205,7 +205,7 @@ async fn a_copy_has_the_source_bytes_and_follows_the_metadata_directive() {
         assert_eq!((response.header("x-amz-meta-c"), &response.body), ("d", &body));
 
         let sha = [from, ("x-amz-checksum-algorithm", "SHA256")];
-        assert!(!put(&cluster, "/bucket/to", &sha, "").await.xml_element("ChecksumSHA256").is_empty());
+        assert!(!put(&cluster, "/bucket/to", &sha, "").await.xml_element_text("ChecksumSHA256").is_empty());
         let response = get(&cluster, "/bucket/to", &[("x-amz-checksum-mode", "ENABLED")]).await;
         assert!(!response.header("x-amz-checksum-sha256").is_empty());
         assert_eq!((response.header("x-amz-meta-c"), &response.body), ("d", &body));
@@ -298,7 +298,7 @@ async fn a_conditional_delete_of_a_missing_key_is_not_found() {
         );
         let one = format!("<Delete><Object><Key>key</Key><ETag>{condition}</ETag></Object></Delete>");
         let response = cluster.send("POST", "/bucket?delete", &[], one).await.unwrap();
-        assert_eq!((response.status, response.xml_element("Code")), (StatusCode::OK, "NoSuchKey"));
+        assert_eq!((response.status, response.xml_element_text("Code")), (StatusCode::OK, "NoSuchKey"));
         put(&cluster, "/bucket/key", &[], "2").await;
         let expected = if condition == "*" { Ok(StatusCode::NO_CONTENT) } else { Err("PreconditionFailed") };
         let deleted = cluster.send("DELETE", "/bucket/key", &[("if-match", condition)], "").await;
@@ -341,7 +341,7 @@ async fn responses_are_well_formed_for_keys_that_xml_cannot_represent() {
     assert_eq!(get(&cluster, "/bucket/d%20e", &[]).await.body, "1");
     let reference = "<Delete><Object><Key>a&#x1;b</Key></Object></Delete>";
     let response = cluster.send("POST", "/bucket?delete", &[], reference).await.unwrap();
-    assert_eq!(response.xml_element("Key"), "a\u{fffd}b");
+    assert_eq!(response.xml_element_text("Key"), "a\u{fffd}b");
     assert_eq!(cluster.send_expecting_error("GET", "/bucket/a%01b", &[], "").await, "NoSuchKey");
 }
 
@@ -459,11 +459,11 @@ async fn attributes_and_acl_are_shown() {
     put(&cluster, "/bucket/key", &[("x-amz-checksum-crc32", "26gLsg==")], "body").await;
     let all = ("x-amz-object-attributes", "ETag,Checksum,ObjectParts,StorageClass,ObjectSize");
     let response = get(&cluster, "/bucket/key?attributes", &[all]).await;
-    assert_eq!(response.xml_element("ETag"), hex::encode(Md5::digest(b"body")));
-    assert_eq!((response.xml_element("ObjectSize"), response.xml_element("StorageClass")), ("4", "STANDARD"));
+    assert_eq!(response.xml_element_text("ETag"), hex::encode(Md5::digest(b"body")));
+    assert_eq!((response.xml_element_text("ObjectSize"), response.xml_element_text("StorageClass")), ("4", "STANDARD"));
     assert!(!response.text().contains("ObjectParts"));
     let acl = get(&cluster, "/bucket/key?acl", &[]).await;
-    assert_eq!((acl.xml_element("DisplayName"), acl.xml_element("Permission")), ("Ann", "FULL_CONTROL"));
+    assert_eq!((acl.xml_element_text("DisplayName"), acl.xml_element_text("Permission")), ("Ann", "FULL_CONTROL"));
     assert_eq!(cluster.send_expecting_error("GET", "/bucket/no?acl", &[], "").await, "NoSuchKey");
     assert_eq!(cluster.send_expecting_error("GET", "/bucket/no?attributes", &[all], "").await, "NoSuchKey");
 }

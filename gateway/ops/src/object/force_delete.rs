@@ -14,7 +14,7 @@ const FORCE_DELETE_HEADER: &str = "x-minio-force-delete";
 const NOT_IMPLEMENTED_MESSAGE: &str = "Cairn does not implement the forced delete of a prefix. Delete each object, \
                        for example with `mc rm --recursive --force`.";
 
-pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+pub(super) fn is_force_delete_requested(headers: &HeaderMap) -> bool {
     let value = headers.get(const { HeaderName::from_static(FORCE_DELETE_HEADER) });
     value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
@@ -25,7 +25,8 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
 /// `NotImplemented` if the key is a prefix of other objects.
 pub(super) async fn reject_prefix_delete(access: &BucketAccess) -> Result<(), S3Error> {
     if is_prefix_of_other_keys(access).await? {
-        return Err(S3Error::with(Code::NotImplemented, NOT_IMPLEMENTED_MESSAGE).detail("Header", FORCE_DELETE_HEADER));
+        return Err(S3Error::with_message(Code::NotImplemented, NOT_IMPLEMENTED_MESSAGE)
+            .with_detail("Header", FORCE_DELETE_HEADER));
     }
     Ok(())
 }

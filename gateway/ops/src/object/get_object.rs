@@ -45,7 +45,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if object.bytes == LocatedBytes::Unsatisfiable {
         return Err(requested.unsatisfiable_error(&request, &object.record));
     }
-    let located = locate::locate_bytes(&object.record, object.bytes, object.key)?;
+    let located = locate::to_located_range(&object.record, object.bytes, object.key)?;
     let served = ServedBytes { span: located.span, part: located.part };
     let mut response = build_object_response(&request, &access.loaded_bucket(), &object.record, requested, &served);
     overrides.apply(response.headers_mut())?;

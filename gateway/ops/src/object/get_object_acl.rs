@@ -13,9 +13,9 @@ use crate::acl;
 pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
     let bucket = access.loaded_bucket();
-    let (owner, label) = match bucket.ownership.has_acls() {
+    let (owner, label) = match bucket.ownership.enables_acls() {
         true => (object.record.owner, object.record.attributes.label(VersionLabel::Acl)),
         false => (bucket.entry.owner, None),
     };
-    acl::acl_response(access.gateway(), owner, &Acl::decode(label, owner)).await
+    acl::acl_response(access.gateway(), owner, &Acl::decode_or_owner_only(label, owner)).await
 }

@@ -78,7 +78,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         }) = access.query_bucket_group(query).await?.1
             && reread_record.version == record.version
         {
-            parts.iter_mut().for_each(|part| sse::decrypt_checksum(object.key.as_ref(), &mut part.checksum));
+            parts.iter_mut().for_each(|part| sse::decrypt_or_clear_checksum(object.key.as_ref(), &mut part.checksum));
             let parts = AttributePartsPage::new(page, parts, more, total);
             return Ok(build_response(&requested, &access.loaded_bucket(), &record, Some(parts)));
         }
@@ -116,16 +116,18 @@ fn parse_requested_attributes(headers: &HeaderMap) -> Result<BTreeSet<ObjectAttr
             "StorageClass" => ObjectAttribute::StorageClass,
             "ObjectSize" => ObjectAttribute::ObjectSize,
             other => {
-                return Err(S3Error::with(Code::InvalidArgument, "Invalid attribute name specified.")
-                    .detail("ArgumentName", ATTRIBUTES_HEADER)
-                    .detail("ArgumentValue", other));
+                return Err(S3Error::with_message(Code::InvalidArgument, "Invalid attribute name specified.")
+                    .with_detail("ArgumentName", ATTRIBUTES_HEADER)
+                    .with_detail("ArgumentValue", other));
             }
         });
     }
     if requested.is_empty() {
         let message =
             "The x-amz-object-attributes header specifying the attributes to be retrieved is either missing or empty";
-        return Err(S3Error::with(Code::InvalidArgument, message).detail("ArgumentName", ATTRIBUTES_HEADER));
+        return Err(
+            S3Error::with_message(Code::InvalidArgument, message).with_detail("ArgumentName", ATTRIBUTES_HEADER)
+        );
     }
     Ok(requested)
 }
@@ -135,11 +137,12 @@ fn parse_number_header(headers: &HeaderMap, name: &'static str) -> Result<Option
     let number = value.to_str().ok().and_then(|text| text.trim().parse::<u64>().ok());
     match number {
         Some(number) => Ok(Some(u32::try_from(number).unwrap_or(u32::MAX))),
-        None => {
-            Err(S3Error::with(Code::InvalidArgument, format!("The value of {name} must be a non-negative integer."))
-                .detail("ArgumentName", name)
-                .detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes())))
-        }
+        None => Err(S3Error::with_message(
+            Code::InvalidArgument,
+            format!("The value of {name} must be a non-negative integer."),
+        )
+        .with_detail("ArgumentName", name)
+        .with_detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))),
     }
 }
 
@@ -154,7 +157,7 @@ fn build_response(
         match (attribute, &record.checksum, &parts) {
             // This is the only response in which S3 omits the ETag's quotes.
             (ObjectAttribute::ETag, ..) => {
-                document.display("ETag", record.etag);
+                document.display_element("ETag", record.etag);
             }
             (ObjectAttribute::Checksum, Some(checksum), _) => {
                 document.open("Checksum");
@@ -164,10 +167,10 @@ fn build_response(
             }
             (ObjectAttribute::ObjectParts, _, Some(parts)) => write_parts(&mut document, parts),
             (ObjectAttribute::StorageClass, ..) => {
-                document.text("StorageClass", storage_class::from_attributes(&record.attributes));
+                document.text_element("StorageClass", storage_class::from_attributes(&record.attributes));
             }
             (ObjectAttribute::ObjectSize, ..) => {
-                document.display("ObjectSize", record.size);
+                document.display_element("ObjectSize", record.size);
             }
             (ObjectAttribute::Checksum, None, _) | (ObjectAttribute::ObjectParts, _, None) => {}
         }
@@ -182,18 +185,18 @@ fn write_parts(document: &mut XmlDocument, parts: &AttributePartsPage) {
     let next = parts.parts.last().map_or(parts.page.after, |part| part.number);
     document
         .open("ObjectParts")
-        .display("IsTruncated", parts.is_truncated)
-        .display("MaxParts", parts.page.max_parts)
-        .display("NextPartNumberMarker", next)
-        .display("PartNumberMarker", parts.page.after);
+        .display_element("IsTruncated", parts.is_truncated)
+        .display_element("MaxParts", parts.page.max_parts)
+        .display_element("NextPartNumberMarker", next)
+        .display_element("PartNumberMarker", parts.page.after);
     for part in &parts.parts {
-        document.open("Part").display("PartNumber", part.number).display("Size", part.size);
+        document.open("Part").display_element("PartNumber", part.number).display_element("Size", part.size);
         if let Some(checksum) = &part.checksum {
             write_checksum(document, checksum, None, false);
         }
         document.close();
     }
-    document.display("PartsCount", parts.total).close();
+    document.display_element("PartsCount", parts.total).close();
 }
 
 #[cfg(test)]

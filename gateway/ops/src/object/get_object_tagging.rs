@@ -3,7 +3,7 @@
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::tags::TagSet;
-use cairn_gateway_protocol::xml::write_tagging;
+use cairn_gateway_protocol::xml::tagging_to_xml;
 use cairn_storage_api::meta::query::ByteSelection;
 use cairn_storage_api::meta::record::VersionLabel;
 
@@ -13,7 +13,7 @@ use super::{metadata, version};
 pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
     let tags = TagSet::decode(object.record.attributes.label(VersionLabel::Tags))?;
-    let mut response = write_tagging(&tags).into_response();
+    let mut response = tagging_to_xml(&tags).into_response();
     version::insert_version_id(response.headers_mut(), &access.loaded_bucket(), &object.record);
     Ok(response)
 }

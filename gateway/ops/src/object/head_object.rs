@@ -54,7 +54,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         (RequestedBytes::Part(_), LocatedBytes::Unsatisfiable) => {
             return Err(requested.unsatisfiable_error(&request, &record));
         }
-        (RequestedBytes::Part(_), bytes @ LocatedBytes::Nothing) => return Err(error::unexpected_response(&bytes)),
+        (RequestedBytes::Part(_), bytes @ LocatedBytes::Nothing) => return Err(error::log_unexpected_response(&bytes)),
     };
     let mut response = build_object_response(&request, &access.loaded_bucket(), &record, requested, &served);
     overrides.apply(response.headers_mut())?;

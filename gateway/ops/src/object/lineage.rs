@@ -19,11 +19,11 @@ use super::{disclosure, version};
 
 /// Whether the bucket orders versions by their stamps.
 pub(crate) fn orders_by_lineage(access: &BucketAccess) -> bool {
-    access.gateway().cluster_level() >= ClusterLevel::V5 && !access.is_view()
+    access.gateway().cluster_level() >= ClusterLevel::V5 && !access.is_history_view()
 }
 
 /// Whether the response to a request with these headers includes lineages.
-pub(crate) fn is_requested(access: &BucketAccess, request_headers: &HeaderMap) -> bool {
+pub(crate) fn should_include_lineage(access: &BucketAccess, request_headers: &HeaderMap) -> bool {
     request_headers.contains_key(READ_LINEAGE_HEADER) && orders_by_lineage(access)
 }
 
@@ -50,7 +50,7 @@ pub(super) fn insert_lineage_headers(
     record: &VersionRecord,
     response: &mut HeaderMap,
 ) {
-    if is_requested(access, request_headers) {
+    if should_include_lineage(access, request_headers) {
         let site = access.site_id();
         lineage::insert_header(response, SITE_HEADER, site);
         lineage::insert_header(response, LINEAGE_HEADER, redacted_lineage(access, site, access.key(), record));
@@ -65,17 +65,17 @@ pub(crate) fn write_lineage_elements(
     key: &str,
     record: &VersionRecord,
 ) {
-    document.display(LINEAGE_ELEMENT, redacted_lineage(access, site, key, record));
+    document.display_element(LINEAGE_ELEMENT, redacted_lineage(access, site, key, record));
     if let Some(retention) = VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention
         && access.is_allowed_on_version("s3:GetObjectRetention", key, record)
     {
-        document.text(RETENTION_ELEMENT, &lineage::format_retention(retention));
+        document.text_element(RETENTION_ELEMENT, &lineage::format_retention(retention));
     }
 }
 
 /// Handles a HeadObject with [`lineage::FIND_COPY_HEADER`].
 pub(super) async fn handle_find_copy(access: &BucketAccess, target_lineage: Lineage) -> HandlerResult {
-    access.authorize_also(REPLICATE_OBJECT, access.key()).await?;
+    access.authorize_extra_action_on(REPLICATE_OBJECT, access.key()).await?;
     let (_, matching_version) = access
         .query_bucket_group(|bucket| queries::FindCopy {
             bucket,

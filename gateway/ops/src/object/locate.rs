@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_gateway_data::{DataKey, DataPath, ReadPlan};
-use cairn_gateway_protocol::error::{S3Error, unexpected_response};
+use cairn_gateway_protocol::error::{S3Error, log_unexpected_response};
 use cairn_storage_api::meta::query::{LocatedBytes, SelectedPart};
 use cairn_storage_api::meta::record::{StoredBody, VersionRecord};
 use cairn_storage_base::types::GroupId;
@@ -67,7 +67,7 @@ impl LocatedRange {
 ///
 /// # Errors
 /// `InternalError` if `bytes` is inconsistent with `record`.
-pub fn locate_bytes(
+pub fn to_located_range(
     record: &VersionRecord,
     bytes: LocatedBytes,
     key: Option<DataKey>,
@@ -81,7 +81,7 @@ pub fn locate_bytes(
         (LocatedBytes::Inline { bytes, first, last, part }, _) => {
             let range = usize::try_from(first).ok().zip(usize::try_from(last).ok());
             let Some((start, end)) = range.filter(|(_, end)| *end < bytes.len()) else {
-                return Err(unexpected_response(&(first, last, bytes.len())));
+                return Err(log_unexpected_response(&(first, last, bytes.len())));
             };
             let location = BytesLocation::Inline(bytes.slice(start..=end));
             Ok(LocatedRange { span: Some((first, last)), part, location })
@@ -90,7 +90,7 @@ pub fn locate_bytes(
             let plan = ReadPlan { manifest: *manifest, spans, first, last, key };
             Ok(LocatedRange { span: Some((first, last)), part, location: BytesLocation::Chunks(plan) })
         }
-        (bytes, body) => Err(unexpected_response(&(bytes, body))),
+        (bytes, body) => Err(log_unexpected_response(&(bytes, body))),
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn an_inline_body_is_sliced_to_the_requested_range() {
         let record = record(11, StoredBody::Inline(ManifestId::default()));
-        let located = locate_bytes(&record, inline_bytes(4, 7), None).unwrap();
+        let located = to_located_range(&record, inline_bytes(4, 7), None).unwrap();
         assert_eq!((located.span, located.len()), (Some((4, 7)), 4));
         assert_eq!(located.location, BytesLocation::Inline(Bytes::from_static(b"cont")));
     }
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn an_empty_object_has_no_span() {
         let chunks = LocatedBytes::Chunks { spans: Vec::new(), first: 1, last: 0, part: None };
-        let located = locate_bytes(&record(0, StoredBody::Empty), chunks, None).unwrap();
+        let located = to_located_range(&record(0, StoredBody::Empty), chunks, None).unwrap();
         assert_eq!((located.span, located.len(), located.location), (None, 0, BytesLocation::Empty));
     }
 
@@ -128,7 +128,7 @@ mod tests {
         let manifest = ManifestId([7; 16]);
         let spans = vec![ChunkSpan { offset: 0, hash: [1; 32], len: 100, compressed_len: None }];
         let chunks = LocatedBytes::Chunks { spans: spans.clone(), first: 10, last: 19, part: None };
-        let located = locate_bytes(&record(100, StoredBody::Manifest(manifest)), chunks, None).unwrap();
+        let located = to_located_range(&record(100, StoredBody::Manifest(manifest)), chunks, None).unwrap();
         assert_eq!(located.len(), 10);
         assert_eq!(
             located.location,
@@ -139,9 +139,9 @@ mod tests {
     #[test]
     fn a_response_inconsistent_with_its_record_is_an_internal_error() {
         let inlined = record(11, StoredBody::Inline(ManifestId::default()));
-        assert_eq!(locate_bytes(&inlined, inline_bytes(4, 11), None).unwrap_err().code, Code::InternalError);
-        assert_eq!(locate_bytes(&inlined, LocatedBytes::Nothing, None).unwrap_err().code, Code::InternalError);
+        assert_eq!(to_located_range(&inlined, inline_bytes(4, 11), None).unwrap_err().code, Code::InternalError);
+        assert_eq!(to_located_range(&inlined, LocatedBytes::Nothing, None).unwrap_err().code, Code::InternalError);
         let chunks = LocatedBytes::Chunks { spans: Vec::new(), first: 0, last: 9, part: None };
-        assert_eq!(locate_bytes(&inlined, chunks, None).unwrap_err().code, Code::InternalError);
+        assert_eq!(to_located_range(&inlined, chunks, None).unwrap_err().code, Code::InternalError);
     }
 }

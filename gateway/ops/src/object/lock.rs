@@ -9,7 +9,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::lock::{
-    RequestedLock, format_retain_until, legal_hold_name, lock_mode_name, read_legal_hold, read_retention,
+    RequestedLock, format_retain_until, legal_hold_name, lock_mode_name, parse_retention_xml, read_legal_hold,
     requests_governance_bypass,
 };
 use cairn_gateway_protocol::xml::XmlDocument;
@@ -28,8 +28,8 @@ pub async fn get_retention(access: BucketAccess, _: GatewayRequest) -> HandlerRe
     let retention = load_object_lock(&access).await?.retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut document = XmlDocument::new("Retention");
     document
-        .text("Mode", lock_mode_name(retention.mode))
-        .text("RetainUntilDate", &format_retain_until(retention.until_ms));
+        .text_element("Mode", lock_mode_name(retention.mode))
+        .text_element("RetainUntilDate", &format_retain_until(retention.until_ms));
     Ok(document.into_response())
 }
 
@@ -37,15 +37,15 @@ pub async fn get_retention(access: BucketAccess, _: GatewayRequest) -> HandlerRe
 pub async fn get_legal_hold(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let legal_hold = load_object_lock(&access).await?.legal_hold.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut document = XmlDocument::new("LegalHold");
-    document.text("Status", legal_hold_name(legal_hold));
+    document.text_element("Status", legal_hold_name(legal_hold));
     Ok(document.into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectRetention.html>
 pub async fn put_retention(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let retention = {
-        let document = request.read_document(access.gateway()).await?;
-        read_retention(&document, now_ms())?
+        let document = request.read_verified_body(access.gateway()).await?;
+        parse_retention_xml(&document, now_ms())?
     };
     let access = access.reauthorized_with_lock(RequestedLock { retention, legal_hold: None }).await?;
     apply_lock_change(&access, &request, LockChange::Retention(retention)).await
@@ -54,7 +54,7 @@ pub async fn put_retention(access: BucketAccess, mut request: GatewayRequest) ->
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectLegalHold.html>
 pub async fn put_legal_hold(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let legal_hold = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         read_legal_hold(&document)?
     };
     let access = access.reauthorized_with_lock(RequestedLock { retention: None, legal_hold: Some(legal_hold) }).await?;
@@ -70,11 +70,11 @@ async fn load_object_lock(access: &BucketAccess) -> Result<VersionLock, S3Error>
 async fn apply_lock_change(access: &BucketAccess, request: &GatewayRequest, change: LockChange) -> HandlerResult {
     let revision = replica::parse_change_lineage(access, request)?.map(|lineage| lineage.legal_hold);
     if revision.is_some() {
-        access.authorize_also(replica::REPLICATE_OBJECT, access.key()).await?;
+        access.authorize_extra_action_on(replica::REPLICATE_OBJECT, access.key()).await?;
     }
     let bypass_governance = requests_governance_bypass(&request.headers);
     if bypass_governance {
-        access.authorize_also("s3:BypassGovernanceRetention", access.key()).await?;
+        access.authorize_extra_action_on("s3:BypassGovernanceRetention", access.key()).await?;
     }
     let (_, object) = metadata::load_version(access, ByteSelection::Nothing).await?;
     access.loaded_bucket().check_object_lock_enabled()?;

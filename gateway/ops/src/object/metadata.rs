@@ -9,7 +9,7 @@ use cairn_gateway_core::encryption::CustomerKey;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::shares;
 use cairn_gateway_data::{AgeTimer, DataPath, IncomingBody, PendingPieces, UploadedBody, with_current_age};
-use cairn_gateway_protocol::error::{Code, S3Error, lost_race_error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, lost_race_error};
 use cairn_gateway_protocol::lock::RequestedLock;
 use cairn_gateway_sse::{self as sse, DecryptedObject};
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
@@ -71,7 +71,7 @@ pub async fn load_and_unseal(
     customer_key: Option<&CustomerKey>,
 ) -> Result<(Arc<DirectoryEntry>, DecryptedObject), S3Error> {
     let (entry, object) = load_version_with_part(access, selection).await?;
-    Ok((entry, sse::decrypt_object(access, object, customer_key).await?))
+    Ok((entry, sse::unseal_key_and_metadata(access, object, customer_key).await?))
 }
 
 /// Fetches the requested version and decrypts its metadata with [`sse::decrypt_metadata`], for a response without the
@@ -134,10 +134,10 @@ pub async fn authorize_requested_lock(access: &BucketAccess, headers: &HeaderMap
     let level = access.gateway().cluster_level();
     lock.retention = lock.retention.map(|retention| super::lock::retention_to_store(retention, None, level));
     if lock.retention.is_some() {
-        access.authorize_also("s3:PutObjectRetention", access.key()).await?;
+        access.authorize_extra_action_on("s3:PutObjectRetention", access.key()).await?;
     }
     if lock.legal_hold.is_some() {
-        access.authorize_also("s3:PutObjectLegalHold", access.key()).await?;
+        access.authorize_extra_action_on("s3:PutObjectLegalHold", access.key()).await?;
     }
     if lock != RequestedLock::default() {
         access.require_object_lock().await?;
@@ -151,7 +151,11 @@ pub async fn authorize_requested_lock(access: &BucketAccess, headers: &HeaderMap
 ///
 /// # Errors
 /// `QuotaExceeded`.
-pub async fn check_quota(access: &BucketAccess, length: u64, part: Option<(UploadId, u16)>) -> Result<(), S3Error> {
+pub async fn precheck_quota_if_large(
+    access: &BucketAccess,
+    length: u64,
+    part: Option<(UploadId, u16)>,
+) -> Result<(), S3Error> {
     if length < 1 << 20 {
         return Ok(());
     }
@@ -161,14 +165,14 @@ pub async fn check_quota(access: &BucketAccess, length: u64, part: Option<(Uploa
     };
     let added = UsageAmount { objects: part.is_none().into(), bytes: length };
     if quotas_allow(access, &usage, added).await
-        || quotas_allow(access, &usage, added.saturating_sub(overwritten_usage(access, part).await?)).await
+        || quotas_allow(access, &usage, added.saturating_sub(fetch_overwritten_usage(access, part).await?)).await
     {
         return Ok(());
     }
     Err(rejection_to_error(Rejection::QuotaExceeded, access.key()))
 }
 
-/// Rejects an append of `length` bytes that exceeds a quota, before the bytes are stored; see [`check_quota`].
+/// Rejects an append of `length` bytes that exceeds a quota, before the bytes are stored; see [`precheck_quota_if_large`].
 ///
 /// # Errors
 /// `QuotaExceeded`.
@@ -191,7 +195,7 @@ pub fn data_path_for_key(access: &BucketAccess) -> DataPath {
         .with_storage_rule(access.loaded_bucket().storage_rules.resolve(access.key(), data_path.default_storage_rule()))
 }
 
-/// Stores the body of an object or part after [`check_quota`]. A body of unknown length is aborted when it exceeds the
+/// Stores the body of an object or part after [`precheck_quota_if_large`]. A body of unknown length is aborted when it exceeds the
 /// quota, but never within its first 1 MiB.
 ///
 /// # Errors
@@ -202,7 +206,7 @@ pub async fn store_body_within_quota(
     mut incoming: IncomingBody,
     part: Option<(UploadId, u16)>,
 ) -> Result<(UploadedBody, PartDigests, PendingPieces), S3Error> {
-    let quota_check = Box::pin(check_quota(access, incoming.length, part));
+    let quota_check = Box::pin(precheck_quota_if_large(access, incoming.length, part));
     // Saves a round trip, and a quota that was set just now costs at most one chunk.
     if incoming.limit.is_none()
         && incoming.length <= MAX_CHUNK_LEN as u64
@@ -214,7 +218,7 @@ pub async fn store_body_within_quota(
     quota_check.await?;
     let mut is_capped = false;
     if let Some(limit) = incoming.limit {
-        let headroom = Box::pin(quota_headroom(access, part)).await?.max(1 << 20);
+        let headroom = Box::pin(fetch_quota_headroom(access, part)).await?.max(1 << 20);
         is_capped = headroom < limit;
         incoming.limit = Some(limit.min(headroom));
     }
@@ -225,18 +229,19 @@ pub async fn store_body_within_quota(
 }
 
 /// Returns the maximum size that the bucket's and its owner's quotas allow for a new object or part.
-async fn quota_headroom(access: &BucketAccess, part: Option<(UploadId, u16)>) -> Result<u64, S3Error> {
+async fn fetch_quota_headroom(access: &BucketAccess, part: Option<(UploadId, u16)>) -> Result<u64, S3Error> {
     let Some(usage) = access.query_bucket_group(|bucket| queries::Usage { bucket }).await?.1 else {
         return Ok(u64::MAX);
     };
-    let removed = overwritten_usage(access, part).await?;
+    let removed = fetch_overwritten_usage(access, part).await?;
     let owner = access.loaded_bucket().entry.owner;
     // Ignore groups that do not respond: the write may not need their share of the quota.
-    let owner_shares = shares::read_all_shares(access.gateway().client(access.pass()), owner).await.unwrap_or_default();
+    let owner_shares =
+        shares::read_all_shares(access.gateway().client(access.authorized_pass()), owner).await.unwrap_or_default();
     let remaining = |quota: Quota, used: UsageAmount| {
         let bytes =
             quota.bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(used.bytes).saturating_add(removed.bytes));
-        if quota.allows(used, UsageAmount { objects: part.is_none().into(), bytes: 0 }.saturating_sub(removed)) {
+        if quota.allows_growth(used, UsageAmount { objects: part.is_none().into(), bytes: 0 }.saturating_sub(removed)) {
             bytes
         } else {
             0
@@ -253,15 +258,15 @@ async fn quota_headroom(access: &BucketAccess, part: Option<(UploadId, u16)>) ->
 
 /// Returns whether the bucket's and its owner's quotas allow `growth`.
 async fn quotas_allow(access: &BucketAccess, usage: &BucketUsage, growth: UsageAmount) -> bool {
-    let client = access.gateway().client(access.pass());
+    let client = access.gateway().client(access.authorized_pass());
     let bucket_state = access.loaded_bucket();
     // Ignore groups that do not respond: the write may not need their share of the quota.
-    let owner_quota = shares::quota_allows(client, bucket_state.entry.owner, bucket_state.entry.group, growth);
-    usage.allows(growth, UsageAmount::default()) && owner_quota.await.unwrap_or(true)
+    let owner_quota = shares::query_quota_allows(client, bucket_state.entry.owner, bucket_state.entry.group, growth);
+    usage.quota_allows_change(growth, UsageAmount::default()) && owner_quota.await.unwrap_or(true)
 }
 
 /// Returns the quota usage of the object or part that a new one would overwrite.
-async fn overwritten_usage(access: &BucketAccess, part: Option<(UploadId, u16)>) -> Result<UsageAmount, S3Error> {
+async fn fetch_overwritten_usage(access: &BucketAccess, part: Option<(UploadId, u16)>) -> Result<UsageAmount, S3Error> {
     let key = || access.key().to_owned();
     if let Some((upload, number)) = part {
         let query = |bucket| queries::Parts { bucket, key: key(), upload, after: number.saturating_sub(1), limit: 1 };
@@ -369,7 +374,7 @@ pub fn rejection_to_error(rejection: Rejection, key: &str) -> S3Error {
         Rejection::NoSuchUpload => Code::NoSuchUpload.into(),
         Rejection::UnknownBucket => Code::NoSuchBucket.into(),
         Rejection::Locked => {
-            S3Error::with(Code::AccessDenied, "Access Denied because object protected by object lock.")
+            S3Error::with_message(Code::AccessDenied, "Access Denied because object protected by object lock.")
         }
         Rejection::UploadChanged => Code::InvalidPart.into(),
         Rejection::QuotaExceeded => Code::QuotaExceeded.into(),
@@ -380,7 +385,7 @@ pub fn rejection_to_error(rejection: Rejection, key: &str) -> S3Error {
             record_failure_cause(format_args!("{rejection}"));
             Code::ServiceUnavailable.into()
         }
-        rejection => unexpected_rejection(rejection),
+        rejection => log_unexpected_rejection(rejection),
     }
 }
 
@@ -393,12 +398,12 @@ pub(crate) fn write_rejection_to_error(rejection: Rejection, key: &str, conditio
 }
 
 pub fn no_such_key(key: &str) -> S3Error {
-    S3Error::from(Code::NoSuchKey).detail("Key", key)
+    S3Error::from(Code::NoSuchKey).with_detail("Key", key)
 }
 
 /// Replaces a label of the version `record`, which was read under the settings `bucket_state`. Returns false if the
 /// label or the settings have changed since, so that the caller starts again.
-pub async fn replace_label(
+pub async fn compare_and_set_label(
     access: &BucketAccess,
     bucket_state: &Bucket,
     record: &VersionRecord,

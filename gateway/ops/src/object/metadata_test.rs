@@ -67,7 +67,7 @@ async fn a_body_is_stored_during_its_quota_check_only_if_no_quota_applied_recent
             IncomingBody::from_headers(&headers, PayloadEncoding::Unsigned, pseudorandom_bytes(LENGTH, 1).into())
                 .unwrap();
         if was_checked {
-            check_quota(&access, incoming.length, None).await.unwrap();
+            precheck_quota_if_large(&access, incoming.length, None).await.unwrap();
         }
         let pause = cluster.pause_next_query();
         let during_check = async {

@@ -64,6 +64,6 @@ fn check_max_length(length: u64, max_length: u64) -> Result<(), S3Error> {
         return Ok(());
     }
     Err(S3Error::from(Code::EntityTooLarge)
-        .detail("ProposedSize", length.to_string())
-        .detail("MaxSizeAllowed", max_length.to_string()))
+        .with_detail("ProposedSize", length.to_string())
+        .with_detail("MaxSizeAllowed", max_length.to_string()))
 }

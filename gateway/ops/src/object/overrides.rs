@@ -31,7 +31,7 @@ impl<'a> HeaderOverrides<'a> {
         let is_anonymous = request.caller.is_anonymous();
         let is_refused = |name: &str| request.query.has(name) && !(minio_defaults && name == DISPOSITION_OVERRIDE);
         if is_anonymous && RESPONSE_OVERRIDES.iter().any(|(name, _)| is_refused(name)) {
-            return Err(S3Error::with(Code::InvalidRequest, ANONYMOUS_OVERRIDE_MESSAGE));
+            return Err(S3Error::with_message(Code::InvalidRequest, ANONYMOUS_OVERRIDE_MESSAGE));
         }
         Ok(Self { query: &request.query, is_anonymous, minio_defaults })
     }
@@ -51,7 +51,7 @@ impl<'a> HeaderOverrides<'a> {
                 "This object is stored as an attachment, so in an anonymous request {DISPOSITION_OVERRIDE} must be \
                  attachment too. Presign the URL to display the object."
             );
-            return Err(S3Error::with(Code::InvalidRequest, problem));
+            return Err(S3Error::with_message(Code::InvalidRequest, problem));
         }
         match self.minio_defaults {
             true => attributes::override_headers_as_minio(self.query, headers),

@@ -11,7 +11,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if access.key().is_empty() {
         access.refresh_bucket().await?;
         let problem = "Bucket POST must be of the enclosure-type multipart/form-data";
-        return Err(S3Error::with(Code::PreconditionFailed, problem).detail("Condition", problem));
+        return Err(S3Error::with_message(Code::PreconditionFailed, problem).with_detail("Condition", problem));
     }
     put_object::handle(access, request).await
 }

@@ -18,7 +18,7 @@ use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
 
-use super::response::{insert_checksum, insert_etag, insert_expiration};
+use super::response::{insert_checksum_headers, insert_etag, insert_expiration_header};
 use super::{append, check_put_length, conditions, max_put_length, metadata, replica, version};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>
@@ -28,7 +28,7 @@ use super::{append, check_put_length, conditions, max_put_length, metadata, repl
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     if cairn_gateway_protocol::append::is_append(&request.headers) {
         if replica::is_replica_or_import(&request.headers) {
-            return Err(S3Error::with(Code::InvalidArgument, "An append cannot be a replica or an import."));
+            return Err(S3Error::with_message(Code::InvalidArgument, "An append cannot be a replica or an import."));
         }
         return Box::pin(append::handle(access, request)).await;
     }
@@ -38,7 +38,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
 /// Handles a PutObject that writes a whole object, as opposed to an append.
 pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     if request.version != RequestedVersion::Current {
-        return Err(S3Error::with(Code::InvalidArgument, "This operation does not accept a version-id."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
     let provenance = replica::parse_write_provenance(&access, &request)?;
     let imported_etag = if provenance.is_some() { replica::authorize_imported_etag(&access, &request)? } else { None };
@@ -47,8 +47,8 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
     cairn_gateway_protocol::limits::check_stored_headers_size(&attributes)?;
     let acl = RequestedAcl::from_headers(&headers)?;
     let lock = metadata::authorize_requested_lock(&access, &headers).await?;
-    replica::authorize_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
-    let tags = TagSet::from_headers(&headers)?.encode();
+    replica::authorize_if_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
+    let tags = TagSet::from_headers(&headers)?.encode_unless_empty();
     let class_label = storage_class::parse_enabled_class(&headers, access.gateway().settings())?;
     let condition = conditions::parse_write_condition(&headers)?;
     // `curl -X PUT` sends no length. That creates a folder marker, but for any other key it is probably a mistake,
@@ -77,9 +77,11 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
 
     let (stored, _, pending_pieces) =
         metadata::store_body_within_quota(&access, access.directory_entry().group, incoming, None).await?;
-    let stored_attributes = sse::encrypt_attributes(encryption.as_ref(), attributes, stored.seal)?;
-    let checksum =
-        sse::encrypt_checksum(encryption.as_ref().map(ObjectEncryption::data_key).as_ref(), stored.checksum.as_ref())?;
+    let stored_attributes = sse::encrypt_attributes_if_enabled(encryption.as_ref(), attributes, stored.seal)?;
+    let checksum = sse::encrypt_checksum_if_keyed(
+        encryption.as_ref().map(ObjectEncryption::data_key).as_ref(),
+        stored.checksum.as_ref(),
+    )?;
     // Clients verify downloads against an ETag that should be the MD5, so only another kind can be replaced.
     let has_opaque_etag = || encryption.as_ref().is_some_and(|encryption| !encryption.data_key().reveals_md5());
     let etag = imported_etag
@@ -116,10 +118,10 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
             insert_etag(&record.etag, response.headers_mut());
             version::insert_new_version_id(response.headers_mut(), record.version, record.null);
             append::insert_object_size(response.headers_mut(), &headers, &record);
-            insert_expiration(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
+            insert_expiration_header(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
             sse::insert_new_object_headers(response.headers_mut(), &record.attributes, &headers);
             if let Some(checksum) = &stored.checksum {
-                insert_checksum(checksum, None, response.headers_mut());
+                insert_checksum_headers(checksum, None, response.headers_mut());
             }
             Ok(response)
         }

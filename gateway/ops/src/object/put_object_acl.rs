@@ -23,16 +23,16 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
     for _ in 0..MAX_ATTEMPTS {
         let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
         let bucket = access.loaded_bucket();
-        if !bucket.ownership.has_acls() {
+        if !bucket.ownership.enables_acls() {
             acl::check_owner_only_acl(&access, &requested_acl, claimed_owner.as_deref()).await?;
             return Ok(Response::new(Body::empty()));
         }
         let owner = object.record.owner;
         let new_acl = acl::build_acl(&requested_acl, claimed_owner.as_deref(), owner, bucket.entry.owner)?;
         access.gateway().check_grantees_exist(&new_acl).await?;
-        let value = new_acl.encode(owner);
-        bucket.check_acl(&RequestedAcl::Grants(new_acl))?;
-        if metadata::replace_label(&access, &bucket, &object.record, VersionLabel::Acl, value).await? {
+        let value = new_acl.encode_unless_default(owner);
+        bucket.check_acl_may_be_set(&RequestedAcl::Grants(new_acl))?;
+        if metadata::compare_and_set_label(&access, &bucket, &object.record, VersionLabel::Acl, value).await? {
             return Ok(Response::new(Body::empty()));
         }
     }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::tags::TaggedResource;
-use cairn_gateway_protocol::xml::read_tagging;
+use cairn_gateway_protocol::xml::parse_tagging_xml;
 use http::Response;
 
 use super::{replica, tagging};
@@ -12,8 +12,8 @@ use super::{replica, tagging};
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectTagging.html>
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let tags = {
-        let document = request.read_document(access.gateway()).await?;
-        read_tagging(&document, TaggedResource::Object)?
+        let document = request.read_verified_body(access.gateway()).await?;
+        parse_tagging_xml(&document, TaggedResource::Object)?
     };
     let access = access.reauthorized_with_tags(tags.clone()).await?;
     let mut response = Response::new(Body::empty());

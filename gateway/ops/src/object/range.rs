@@ -64,13 +64,13 @@ pub fn parse_copy_range(text: &str) -> Result<ByteSpan, S3Error> {
         (first <= last).then_some((first, last))
     };
     parse().ok_or_else(|| {
-        S3Error::with(
+        S3Error::with_message(
             Code::InvalidArgument,
             "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the \
              zero-based offsets of the first and last bytes to copy",
         )
-        .detail("ArgumentName", "x-amz-copy-source-range")
-        .detail("ArgumentValue", text)
+        .with_detail("ArgumentName", "x-amz-copy-source-range")
+        .with_detail("ArgumentValue", text)
     })
 }
 
@@ -83,9 +83,9 @@ pub fn check_copy_range((first, last): ByteSpan, size: u64) -> Result<ByteSpan, 
         return Ok((first, last));
     }
     let problem = format!("Range specified is not valid for source object of size: {size}");
-    Err(S3Error::with(Code::InvalidArgument, problem)
-        .detail("ArgumentName", "x-amz-copy-source-range")
-        .detail("ArgumentValue", format!("bytes={first}-{last}")))
+    Err(S3Error::with_message(Code::InvalidArgument, problem)
+        .with_detail("ArgumentName", "x-amz-copy-source-range")
+        .with_detail("ArgumentValue", format!("bytes={first}-{last}")))
 }
 
 /// Parses a string of digits. Values too large for 64 bits saturate, which puts them past the end of any object.

@@ -12,11 +12,13 @@ use super::metadata;
 pub async fn reject_restore(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
     Err(S3Error::new(Code::InvalidObjectState)
-        .detail("StorageClass", storage_class::from_attributes(&object.record.attributes)))
+        .with_detail("StorageClass", storage_class::from_attributes(&object.record.attributes)))
 }
 
 /// Rejects SelectObjectContent and GetObjectTorrent with `MethodNotAllowed`, after checking that the object exists.
 pub async fn reject_retired_operation(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     metadata::load_version(&access, ByteSelection::Nothing).await?;
-    Err(S3Error::new(Code::MethodNotAllowed).detail("Method", request.method.as_str()).detail("ResourceType", "OBJECT"))
+    Err(S3Error::new(Code::MethodNotAllowed)
+        .with_detail("Method", request.method.as_str())
+        .with_detail("ResourceType", "OBJECT"))
 }

@@ -46,7 +46,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     let headers = &request.headers;
     let source = parse_rename_source(headers, &request.bucket)?;
     if source.key == request.key {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::InvalidRequest,
             "The source and destination of a rename must be different keys.",
         ));
@@ -74,7 +74,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         access.reauthorize_with_object(&record).await?;
         conditions::check_rename_source(headers, &record, now_ms())?;
         if record.attributes.label(VersionLabel::Tags).is_some() && !may_see_tags {
-            source_access.authorize_also(source.tags_action(), source_access.key()).await?;
+            source_access.authorize_extra_action_on(source.tags_action(), source_access.key()).await?;
             access.authorize_new_object_tags().await?;
             // Query again: policy conditions on the object itself are evaluated with the next response.
             may_see_tags = true;
@@ -89,7 +89,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             // A canned ACL stands in for the real one, which may name deleted users and makes nothing newly public.
             access.authorize_new_object_acl(&RequestedAcl::Canned(CannedAcl::BucketOwnerRead)).await?;
         }
-        let replaces = check_destination(&access, headers).await?;
+        let replaces = check_destination_conditions(&access, headers).await?;
         let command = |bucket| Command::RenameObject {
             bucket,
             source_key: source.key.clone(),
@@ -103,7 +103,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             Err(Rejection::SourceChanged | Rejection::Exists) => {}
             Err(Rejection::Invalid) if access.loaded_bucket().versioning != Versioning::Unversioned => {
                 let problem = "Objects cannot be renamed in a bucket that has ever had versioning enabled.";
-                return Err(S3Error::with(Code::InvalidBucketState, problem));
+                return Err(S3Error::with_message(Code::InvalidBucketState, problem));
             }
             Err(rejection) => return Err(metadata::rejection_to_error(rejection, &request.key)),
         }
@@ -113,10 +113,11 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
 
 /// Returns whether the object has an ACL that a PutObject could set only with `s3:PutObjectAcl`.
 fn grants_to_others(record: &VersionRecord, bucket: &Bucket) -> bool {
-    let Some(label) = record.attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.has_acls()) else {
+    let Some(label) = record.attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.enables_acls()) else {
         return false;
     };
-    Acl::decode(Some(label), record.owner) != CannedAcl::BucketOwnerFullControl.to_acl(record.owner, bucket.entry.owner)
+    Acl::decode_or_owner_only(Some(label), record.owner)
+        != CannedAcl::BucketOwnerFullControl.to_acl(record.owner, bucket.entry.owner)
 }
 
 /// Parses `x-amz-rename-source`: a percent-encoded object key, optionally prefixed with `/BUCKET/` as in a copy.
@@ -131,9 +132,11 @@ fn parse_rename_source(headers: &HeaderMap, bucket: &str) -> Result<CopySource, 
         Some(key) => {
             Ok(CopySource { bucket: bucket.to_owned(), key: key.to_owned(), version: RequestedVersion::Current })
         }
-        None => Err(S3Error::with(Code::InvalidArgument, "The rename source must be a key in the same bucket.")
-            .detail("ArgumentName", RENAME_SOURCE_HEADER)
-            .detail("ArgumentValue", String::from_utf8_lossy(text))),
+        None => {
+            Err(S3Error::with_message(Code::InvalidArgument, "The rename source must be a key in the same bucket.")
+                .with_detail("ArgumentName", RENAME_SOURCE_HEADER)
+                .with_detail("ArgumentValue", String::from_utf8_lossy(text)))
+        }
     }
 }
 
@@ -151,7 +154,9 @@ fn idempotency_digests(request: &GatewayRequest, source: &CopySource) -> Result<
     let Some(token) = request.headers.get(CLIENT_TOKEN_HEADER).map(|value| value.as_bytes()) else { return Ok(None) };
     if token.is_empty() || token.len() > 64 || !token.iter().all(u8::is_ascii_graphic) {
         let problem = "The client token must be 1 to 64 printable ASCII characters, without spaces.";
-        return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", CLIENT_TOKEN_HEADER));
+        return Err(
+            S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", CLIENT_TOKEN_HEADER)
+        );
     }
     let token = *blake3::Hasher::new().update(&request.caller.id.0).update(token).finalize().as_bytes();
     let mut hasher = blake3::Hasher::new();
@@ -184,7 +189,7 @@ async fn has_already_completed(access: &BucketAccess, digests: TokenDigests) -> 
 
 /// Returns what the rename may overwrite: anything if the destination has no conditions, otherwise only the version (or
 /// the absence of one) that the conditions were checked against.
-async fn check_destination(access: &BucketAccess, headers: &HeaderMap) -> Result<RenameOverwrite, S3Error> {
+async fn check_destination_conditions(access: &BucketAccess, headers: &HeaderMap) -> Result<RenameOverwrite, S3Error> {
     if CONDITION_HEADERS.iter().all(|name| !headers.contains_key(*name)) {
         return Ok(RenameOverwrite::Anything);
     }

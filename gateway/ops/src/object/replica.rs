@@ -22,13 +22,14 @@ pub(crate) const REPLICATE_DELETE: &str = "s3:ReplicateDelete";
 /// Checks that the cluster's level allows replication.
 pub(crate) fn require_replication_level(gateway: &Gateway) -> Result<(), S3Error> {
     let level_check = gateway.cluster_level().require(ClusterLevel::V4, "Replication");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()).mark_destination_error())
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()).mark_destination_error())
 }
 
 /// The error for a replica whose bucket does not have versioning enabled. The state machine checks that again at commit,
 /// and returns `Rejection::Invalid`.
 pub(crate) fn unversioned_bucket_error() -> S3Error {
-    S3Error::with(Code::InvalidRequest, "Destination bucket must have versioning enabled.").mark_destination_error()
+    S3Error::with_message(Code::InvalidRequest, "Destination bucket must have versioning enabled.")
+        .mark_destination_error()
 }
 
 /// How a write is marked as the copy of a version from another store.
@@ -50,7 +51,7 @@ pub(crate) fn is_replica_or_import(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)))
 }
 
-/// Parses the headers of a replica or an import, and authorizes the import. A replica also needs [`authorize_replica`].
+/// Parses the headers of a replica or an import, and authorizes the import. A replica also needs [`authorize_if_replica`].
 ///
 /// # Errors
 /// `InvalidArgument`, or those of [`authorize_import`].
@@ -64,7 +65,7 @@ pub(crate) fn parse_write_provenance(
     let replica = replica::parse_replica_headers(&request.headers)?;
     let lineage = lineage::parse_lineage_header(&request.headers, lineage::LINEAGE_HEADER)?;
     require_sigv4(request)?;
-    let invalid = |problem| Err(S3Error::with(Code::InvalidArgument, problem));
+    let invalid = |problem| Err(S3Error::with_message(Code::InvalidArgument, problem));
     let modified_ms = match (&replica, lineage::parse_imported_time(&request.headers)?) {
         (Some(_), Some(_)) => return invalid("A replica cannot be an import."),
         (None, None) if lineage.is_some() => return invalid("Only a replica or an import can have a lineage."),
@@ -86,7 +87,7 @@ fn require_sigv4(request: &GatewayRequest) -> Result<(), S3Error> {
     if request.signature.is_some_and(|signature| signature.version == "AWS4-HMAC-SHA256" && signature.kind != "POST") {
         return Ok(());
     }
-    Err(S3Error::with(Code::AccessDenied, "A replica or an import must be signed with Signature Version 4."))
+    Err(S3Error::with_message(Code::AccessDenied, "A replica or an import must be signed with Signature Version 4."))
 }
 
 /// Authorizes choosing a version's modification time or ETag.
@@ -97,7 +98,7 @@ pub(crate) fn authorize_import(access: &BucketAccess, request: &GatewayRequest) 
     require_sigv4(request)?;
     authorize_admin_action(access.gateway(), request, Some(lineage::IMPORT_ACTION))?;
     let level_check = access.gateway().cluster_level().require(ClusterLevel::V5, "Importing times and ETags");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()).mark_destination_error())
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()).mark_destination_error())
 }
 
 /// Parses and authorizes the ETag that an imported version is to keep.
@@ -125,7 +126,7 @@ pub(crate) fn parse_change_lineage(
 ///
 /// # Errors
 /// `AccessDenied`, or `InvalidRequest` if the bucket's versioning is not enabled.
-pub(crate) async fn authorize_replica(
+pub(crate) async fn authorize_if_replica(
     access: &BucketAccess,
     provenance: Option<&WriteProvenance>,
     action: &'static str,
@@ -134,7 +135,7 @@ pub(crate) async fn authorize_replica(
         return Ok(());
     }
     Box::pin(async {
-        access.authorize_also(action, access.key()).await?;
+        access.authorize_extra_action_on(action, access.key()).await?;
         require_replication_level(access.gateway())?;
         if access.loaded_bucket().versioning != Versioning::Enabled
             && access.refresh_bucket().await?.versioning != Versioning::Enabled

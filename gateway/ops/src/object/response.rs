@@ -7,7 +7,7 @@ use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::params::RequestParams;
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::{MAX_PARTS, XmlDocument, format_http_date};
 use cairn_gateway_protocol::{attributes, checksum, lock, replica};
 use cairn_storage_api::meta::lifecycle::{self, LifecycleClock};
@@ -45,7 +45,7 @@ impl RequestedBytes {
     pub fn from_request(request: &GatewayRequest) -> Result<Self, S3Error> {
         let range = request.headers.get(RANGE);
         match (request.query.get("partNumber"), range) {
-            (Some(_), Some(_)) => Err(S3Error::with(
+            (Some(_), Some(_)) => Err(S3Error::with_message(
                 Code::InvalidRequest,
                 "Cannot specify both Range header and partNumber query parameter",
             )),
@@ -64,8 +64,8 @@ impl RequestedBytes {
             Self::Whole | Self::Range(_) => {
                 let range = request.headers.get(RANGE).and_then(|range| range.to_str().ok()).unwrap_or_default();
                 let error = S3Error::from(Code::InvalidRange)
-                    .detail("RangeRequested", range)
-                    .detail("ActualObjectSize", size.to_string());
+                    .with_detail("RangeRequested", range)
+                    .with_detail("ActualObjectSize", size.to_string());
                 match HeaderValue::try_from(format!("bytes */{size}")) {
                     Ok(value) => error.with_header(CONTENT_RANGE, value),
                     Err(_) => error,
@@ -91,12 +91,12 @@ pub fn parse_part_number_up_to(query: &RequestParams, max_parts: usize) -> Resul
     let text = query.get("partNumber").unwrap_or_default();
     let number = text.parse().ok().filter(|number| (1..=max_parts).contains(&usize::from(*number)));
     number.ok_or_else(|| {
-        S3Error::with(
+        S3Error::with_message(
             Code::InvalidArgument,
             format!("Part number must be an integer between 1 and {max_parts}, inclusive"),
         )
-        .detail("ArgumentName", "partNumber")
-        .detail("ArgumentValue", text)
+        .with_detail("ArgumentName", "partNumber")
+        .with_detail("ArgumentValue", text)
     })
 }
 
@@ -129,9 +129,9 @@ pub fn build_object_response(
     encryption::insert_encryption_headers(headers, &record.attributes, &request.headers);
     // As in S3, a request for a specific version gets no expiration date, even if that version is the current one.
     if request.version == RequestedVersion::Current {
-        insert_expiration(headers, bucket, &request.key, record);
+        insert_expiration_header(headers, bucket, &request.key, record);
     }
-    storage_class::insert_header(headers, &record.attributes);
+    storage_class::insert_header_unless_standard(headers, &record.attributes);
     replica::insert_replication_status(headers, &record.attributes);
     let length = served.span.map_or(0, |(first, last)| last - first + 1);
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
@@ -162,13 +162,13 @@ pub fn insert_abort_date(headers: &mut HeaderMap, bucket: &Bucket, key: &str, in
 }
 
 /// Adds `x-amz-expiration`: the date on which the bucket's lifecycle expires the object, and the rule's id.
-pub fn insert_expiration(headers: &mut HeaderMap, bucket: &Bucket, key: &str, record: &VersionRecord) {
+pub fn insert_expiration_header(headers: &mut HeaderMap, bucket: &Bucket, key: &str, record: &VersionRecord) {
     let tags = record.attributes.label(VersionLabel::Tags);
     let rules = bucket.lifecycle.iter().filter(|rule| lifecycle::has_all_tags(tags, &rule.tags));
     let due_dates = rules.filter_map(|rule| Some((rule.expiration_time(key, record, LIFECYCLE_CALENDAR)?, rule)));
     let Some((due_ms, rule)) = due_dates.min_by_key(|(due_ms, _)| *due_ms) else { return };
     let mut value = format!("expiry-date=\"{}\", rule-id=\"", format_http_date(due_ms).to_str().unwrap_or_default());
-    url_encode(&mut value, &rule.id);
+    push_url_encoded(&mut value, &rule.id);
     value.push('"');
     if let Ok(value) = HeaderValue::try_from(value) {
         headers.insert(EXPIRATION, value);
@@ -189,31 +189,31 @@ fn insert_requested_checksum(
     }
     match (requested, &served.part, &record.checksum) {
         (RequestedBytes::Whole, _, Some(object_checksum)) => {
-            insert_checksum(object_checksum, record.etag.parts, headers)
+            insert_checksum_headers(object_checksum, record.etag.parts, headers)
         }
         (RequestedBytes::Part(_), part, object_checksum) if record.etag.parts.is_some() => {
             if let Some(checksum) = part.as_ref().and_then(|part| part.checksum.as_ref()) {
-                insert_checksum(checksum, None, headers);
+                insert_checksum_headers(checksum, None, headers);
                 // Report the object's checksum type, if any: it describes how the part checksums combine.
                 let kind = object_checksum.as_ref().map_or(checksum.kind, |object_checksum| object_checksum.kind);
                 headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(checksum_type_name(kind)));
             }
         }
         // A single-part object is its own only part.
-        (RequestedBytes::Part(_), _, Some(object_checksum)) => insert_checksum(object_checksum, None, headers),
+        (RequestedBytes::Part(_), _, Some(object_checksum)) => insert_checksum_headers(object_checksum, None, headers),
         (RequestedBytes::Range(_), ..) | (_, _, None) => {}
     }
 }
 
 /// Adds `x-amz-checksum-*` and `x-amz-checksum-type`.
-pub fn insert_checksum(checksum: &Checksum, parts: Option<u16>, headers: &mut HeaderMap) {
+pub fn insert_checksum_headers(checksum: &Checksum, parts: Option<u16>, headers: &mut HeaderMap) {
     insert_checksum_value(checksum, parts, headers);
     headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(checksum_type_name(checksum.kind)));
 }
 
 /// Adds the `x-amz-checksum-*` header that holds the value, without `x-amz-checksum-type`.
 pub fn insert_checksum_value(checksum: &Checksum, parts: Option<u16>, headers: &mut HeaderMap) {
-    if let Ok(value) = HeaderValue::try_from(checksum::encode_checksum(checksum, parts)) {
+    if let Ok(value) = HeaderValue::try_from(checksum::format_checksum_base64(checksum, parts)) {
         headers.insert(checksum::header_name(checksum.algorithm), value);
     }
 }
@@ -240,17 +240,20 @@ pub fn insert_etag(etag: &ETag, headers: &mut HeaderMap) {
 /// Writes the checksum's element, such as `<ChecksumCRC32>`, and `<ChecksumType>` if `with_type` is set. A composite
 /// checksum is suffixed with `parts`, if given.
 pub fn write_checksum(document: &mut XmlDocument, checksum: &Checksum, parts: Option<u16>, with_type: bool) {
-    document.text(checksum::xml_element_name(checksum.algorithm), &checksum::encode_checksum(checksum, parts));
+    document.text_element(
+        checksum::xml_element_name(checksum.algorithm),
+        &checksum::format_checksum_base64(checksum, parts),
+    );
     if with_type {
-        document.text("ChecksumType", checksum_type_name(checksum.kind));
+        document.text_element("ChecksumType", checksum_type_name(checksum.kind));
     }
 }
 
 /// The error for a `partNumber` that an object does not have.
 pub fn no_such_part_error(number: u16, record: &VersionRecord) -> S3Error {
     S3Error::from(Code::InvalidPartNumber)
-        .detail("PartNumberRequested", number.to_string())
-        .detail("ActualPartCount", record.etag.parts.unwrap_or(1).to_string())
+        .with_detail("PartNumberRequested", number.to_string())
+        .with_detail("ActualPartCount", record.etag.parts.unwrap_or(1).to_string())
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ fn checksums_are_returned_when_requested() {
     let request = request(&[], &[WITH_CHECKSUMS]);
     let record = record(11, Some(3));
     let response = response_for(&request, &record, &ServedBytes { span: Some((0, 10)), part: None });
-    let encoded = checksum::encode_checksum(record.checksum.as_ref().unwrap(), Some(3));
+    let encoded = checksum::format_checksum_base64(record.checksum.as_ref().unwrap(), Some(3));
     assert!(encoded.ends_with("-3"));
     assert_eq!(response.headers()[CRC32], encoded);
     assert_eq!(response.headers()[CHECKSUM_TYPE], "COMPOSITE");
@@ -120,7 +120,7 @@ fn a_part_comes_with_its_own_checksum_and_the_count() {
     assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT);
     assert_eq!(response.headers()[CONTENT_RANGE], "bytes 5-9/11");
     assert_eq!(response.headers()[PARTS_COUNT], "3");
-    assert_eq!(response.headers()[CRC32], checksum::encode_checksum(&part_checksum, None));
+    assert_eq!(response.headers()[CRC32], checksum::format_checksum_base64(&part_checksum, None));
     assert_eq!(response.headers()[CHECKSUM_TYPE], "COMPOSITE");
 }
 
@@ -131,7 +131,7 @@ fn a_single_part_object_has_no_parts_count() {
     let part = SelectedPart { number: 1, count: 1, checksum: None };
     let response = response_for(&request, &record, &ServedBytes { span: Some((0, 10)), part: Some(part) });
     assert!(!response.headers().contains_key(PARTS_COUNT));
-    assert_eq!(response.headers()[CRC32], checksum::encode_checksum(record.checksum.as_ref().unwrap(), None));
+    assert_eq!(response.headers()[CRC32], checksum::format_checksum_base64(record.checksum.as_ref().unwrap(), None));
 }
 
 #[test]

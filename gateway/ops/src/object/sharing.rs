@@ -38,7 +38,7 @@ pub(crate) async fn prepare_shared_copy(
 ) -> Result<Option<SharedCopy>, S3Error> {
     let gateway = source.gateway();
     let BytesLocation::Chunks(plan) = &source_bytes.location else { return Ok(None) };
-    if gateway.cluster_level() < ClusterLevel::V6 || source.is_view() || source_entry.group != target_group {
+    if gateway.cluster_level() < ClusterLevel::V6 || source.is_history_view() || source_entry.group != target_group {
         return Ok(None);
     }
     // Data that moves under another storage rule is converted, unless it is encrypted and so exempt from the rules.
@@ -48,7 +48,9 @@ pub(crate) async fn prepare_shared_copy(
     let manifest = plan.manifest;
     let range = plan.first..plan.last.saturating_add(1);
     let query = queries::Shareable { manifest, range: range.clone() };
-    let Some(shareable) = gateway.client(source.pass()).read(source_entry.group, query).await? else { return Ok(None) };
+    let Some(shareable) = gateway.client(source.authorized_pass()).read(source_entry.group, query).await? else {
+        return Ok(None);
+    };
     if shareable.range != range && shareable.chunks as usize > MAX_CHUNKS_PER_BODY - RESERVED_EDGE_CHUNKS {
         return Ok(None);
     }

@@ -32,9 +32,9 @@ pub(super) async fn replace_object_tags(
     headers: &mut HeaderMap,
 ) -> Result<(), S3Error> {
     if lineage.is_some() {
-        access.authorize_also(replica::REPLICATE_OBJECT, access.key()).await?;
+        access.authorize_extra_action_on(replica::REPLICATE_OBJECT, access.key()).await?;
     }
-    let value = tags.encode();
+    let value = tags.encode_unless_empty();
     for _ in 0..MAX_ATTEMPTS {
         let (_, object) = metadata::load_version(access, ByteSelection::Nothing).await?;
         let bucket_state = access.loaded_bucket();

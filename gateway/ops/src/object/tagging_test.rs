@@ -69,7 +69,7 @@ async fn a_copy_has_the_tags_of_its_source_or_its_own() {
 async fn a_multipart_upload_keeps_the_tags_it_was_created_with() {
     let cluster = InMemoryCluster::new().await;
     let created = cluster.send("POST", "/bucket/k?uploads", &[("x-amz-tagging", "a=1")], "").await.unwrap();
-    let id = created.xml_element("UploadId").to_owned();
+    let id = created.xml_element_text("UploadId").to_owned();
     let part = cluster.send("PUT", &format!("/bucket/k?partNumber=1&uploadId={id}"), &[], "part").await.unwrap();
     let document = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
@@ -84,7 +84,7 @@ async fn a_bucket_has_tags_of_its_own() {
     let cluster = InMemoryCluster::new().await;
     assert_eq!(cluster.send_expecting_error("GET", "/bucket?tagging", &[], "").await, "NoSuchTagSet");
     assert_eq!(cluster.send("PUT", "/bucket?tagging", &[], TAGS).await.unwrap().status, 204);
-    assert_eq!(cluster.send("GET", "/bucket?tagging", &[], "").await.unwrap().xml_element("Key"), "a");
+    assert_eq!(cluster.send("GET", "/bucket?tagging", &[], "").await.unwrap().xml_element_text("Key"), "a");
     cluster.send("DELETE", "/bucket?tagging", &[], "").await.unwrap();
     assert_eq!(cluster.send_expecting_error("GET", "/bucket?tagging", &[], "").await, "NoSuchTagSet");
 }

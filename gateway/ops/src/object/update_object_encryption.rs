@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 4;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UpdateObjectEncryption.html>
 pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let (kms_key_id, bucket_key) = {
-        let document = request.read_document(access.gateway()).await?;
+        let document = request.read_verified_body(access.gateway()).await?;
         parse_object_encryption(&document)?
     };
     access.reauthorize_with_kms_key(&kms_key_id).await?;
@@ -31,10 +31,10 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
         if !VersionLock::decode(object.record.attributes.label(VersionLabel::Lock)).allows_delete(now_ms(), false) {
             let problem = "The encryption type for the specified object can\u{2019}t be updated because that object is \
                            protected by S3 Object Lock.";
-            return Err(S3Error::with(Code::AccessDenied, problem));
+            return Err(S3Error::with_message(Code::AccessDenied, problem));
         }
         let value = Some(sse::reseal_with_kms_key(&access, &object.record.attributes, &kms_key_id, bucket_key).await?);
-        if metadata::replace_label(&access, &bucket, &object.record, VersionLabel::Encryption, value).await? {
+        if metadata::compare_and_set_label(&access, &bucket, &object.record, VersionLabel::Encryption, value).await? {
             return Ok(Response::new(Body::empty()));
         }
     }
@@ -44,23 +44,23 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
 /// Parses the request body. Returns the new KMS key's id, and whether to use an S3 Bucket Key.
 fn parse_object_encryption(document: &[u8]) -> Result<(String, bool), S3Error> {
     XmlReader::new(document, "ObjectEncryption")?.parse_with(|reader| {
-        if reader.next_child()?.as_deref() != Some("SSE-KMS") {
+        if reader.enter_next_child()?.as_deref() != Some("SSE-KMS") {
             let problem = "Requests that modify an object encryption configuration require a valid new encryption \
                            type. Valid values are SSEKMS. Modify the request to specify SSE-KMS for the updated \
                            encryption type, and then try again.";
-            return Err(S3Error::with(Code::InvalidRequest, problem));
+            return Err(S3Error::with_message(Code::InvalidRequest, problem));
         }
         let mut kms_key_id = None;
         let mut bucket_key = None;
-        while let Some(name) = reader.next_child()? {
-            let text = reader.read_text()?;
+        while let Some(name) = reader.enter_next_child()? {
+            let text = reader.read_text_and_leave()?;
             match (name.as_str(), trim_xml_whitespace(&text)) {
                 ("KMSKeyArn", text) => set_once(&mut kms_key_id, text.to_owned())?,
                 ("BucketKeyEnabled", text @ ("true" | "false")) => set_once(&mut bucket_key, text == "true")?,
                 _ => return Err(malformed_xml()),
             }
         }
-        if reader.next_child()?.is_some() {
+        if reader.enter_next_child()?.is_some() {
             return Err(malformed_xml());
         }
         reader.expect_end()?;
@@ -68,7 +68,7 @@ fn parse_object_encryption(document: &[u8]) -> Result<(String, bool), S3Error> {
             let problem = "Requests that modify an object's encryption type to SSE-KMS require an Amazon Web Services \
                            KMS key Amazon Resource Name (ARN). Modify the request to specify a KMS key ARN, and \
                            then try again.";
-            S3Error::with(Code::InvalidRequest, problem)
+            S3Error::with_message(Code::InvalidRequest, problem)
         })?;
         Ok((encryption::validate_kms_key_id(kms_key_id)?, bucket_key.unwrap_or(false)))
     })

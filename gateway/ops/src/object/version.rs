@@ -89,5 +89,5 @@ fn no_such_version(access: &BucketAccess) -> S3Error {
         RequestedVersion::Id(id) => id.as_str(),
         RequestedVersion::Current | RequestedVersion::Null => "null",
     };
-    S3Error::from(Code::NoSuchVersion).detail("Key", access.key()).detail("VersionId", version)
+    S3Error::from(Code::NoSuchVersion).with_detail("Key", access.key()).with_detail("VersionId", version)
 }

@@ -48,7 +48,9 @@ impl RequestedAcl {
                 for grantee_text in value.split(',').map(str::trim).filter(|grantee_text| !grantee_text.is_empty()) {
                     if grants.len() == MAX_GRANTS {
                         let problem = format!("An ACL can have at most {MAX_GRANTS} grants.");
-                        return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name));
+                        return Err(
+                            S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name)
+                        );
                     }
                     grants.push((parse_grantee(name, grantee_text)?, permission));
                 }
@@ -60,7 +62,7 @@ impl RequestedAcl {
             (None, false) => Ok(Self::Grants(Acl(grants))),
             (Some(_), false) => {
                 let problem = "Specifying both Canned ACLs and Header Grants is not allowed";
-                Err(S3Error::with(Code::InvalidRequest, problem))
+                Err(S3Error::with_message(Code::InvalidRequest, problem))
             }
         }
     }
@@ -110,12 +112,12 @@ fn parse_grantee(header: &str, grantee_text: &str) -> Result<Grantee, S3Error> {
 }
 
 fn invalid_header_error(name: &str, value: &str) -> S3Error {
-    S3Error::new(Code::InvalidArgument).detail("ArgumentName", name).detail("ArgumentValue", value)
+    S3Error::new(Code::InvalidArgument).with_detail("ArgumentName", name).with_detail("ArgumentValue", value)
 }
 
 /// Returns the error for a grantee id that is not a user's.
 pub fn invalid_grantee_id_error(id: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, "Invalid id")
-        .detail("ArgumentName", "CanonicalUser/ID")
-        .detail("ArgumentValue", id)
+    S3Error::with_message(Code::InvalidArgument, "Invalid id")
+        .with_detail("ArgumentName", "CanonicalUser/ID")
+        .with_detail("ArgumentValue", id)
 }

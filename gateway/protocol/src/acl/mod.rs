@@ -123,12 +123,12 @@ impl Acl {
     }
 
     /// Encodes the ACL for storage with a bucket or version. Returns `None` for the default ACL.
-    pub fn encode(&self, owner: UserId) -> Option<Bytes> {
+    pub fn encode_unless_default(&self, owner: UserId) -> Option<Bytes> {
         (*self != Self::owner_only(owner)).then(|| Bytes::from(serde_json::to_vec(self).unwrap_or_default()))
     }
 
     /// Decodes a stored ACL. An unreadable ACL grants nothing.
-    pub fn decode(bytes: Option<&Bytes>, owner: UserId) -> Self {
+    pub fn decode_or_owner_only(bytes: Option<&Bytes>, owner: UserId) -> Self {
         match bytes {
             None => Self::owner_only(owner),
             Some(bytes) => serde_json::from_slice(bytes).unwrap_or_else(|error| {
@@ -250,13 +250,13 @@ impl ObjectOwnership {
         Self::NAMES.into_iter().find(|(_, candidate)| *candidate == self).map(|(name, _)| name)
     }
 
-    pub fn has_acls(self) -> bool {
+    pub fn enables_acls(self) -> bool {
         self != Self::BucketOwnerEnforced
     }
 
     /// Encodes the setting for storage. Returns `None` for the default, `BucketOwnerEnforced`.
-    pub fn encode(self) -> Option<Bytes> {
-        self.has_acls().then(|| Bytes::from_static(self.name().unwrap_or_default().as_bytes()))
+    pub fn encode_unless_default(self) -> Option<Bytes> {
+        self.enables_acls().then(|| Bytes::from_static(self.name().unwrap_or_default().as_bytes()))
     }
 
     /// Decodes the stored setting. An unreadable value means `BucketOwnerEnforced`.

@@ -69,16 +69,16 @@ impl SignatureChain {
     }
 
     /// Returns the signature of the next chunk, given the SHA-256 of its bytes, and advances the chain.
-    pub(super) fn sign_chunk(&mut self, hash: PayloadHasher) -> HexSignature {
-        self.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{EMPTY_SHA256}\n{}", hex::encode(hash.finish())))
+    pub(super) fn sign_next_chunk(&mut self, hash: PayloadHasher) -> HexSignature {
+        self.sign_and_advance("AWS4-HMAC-SHA256-PAYLOAD", &format!("{EMPTY_SHA256}\n{}", hex::encode(hash.finish())))
     }
 
     /// The signature of the trailers, given their canonical form: `name:value\n` for each.
     pub(super) fn sign_trailers(&mut self, canonical: &[u8]) -> HexSignature {
-        self.sign("AWS4-HMAC-SHA256-TRAILER", &signature::sha256_hex(canonical))
+        self.sign_and_advance("AWS4-HMAC-SHA256-TRAILER", &signature::sha256_hex(canonical))
     }
 
-    fn sign(&mut self, algorithm: &str, suffix: &str) -> HexSignature {
+    fn sign_and_advance(&mut self, algorithm: &str, suffix: &str) -> HexSignature {
         let mut text = Vec::with_capacity(360);
         for (index, part) in
             [algorithm.as_bytes(), self.context.as_bytes(), self.previous.as_slice(), suffix.as_bytes()]
@@ -98,7 +98,7 @@ impl SignatureChain {
 /// Removes the framing from an `aws-chunked` body. It buffers at most one line, however the body is split.
 ///
 /// The bytes of a signed chunk are returned as they arrive, before its signature is checked. The caller must not make
-/// anything visible until [`AwsChunkedDecoder::finish`] succeeds.
+/// anything visible until [`AwsChunkedDecoder::finish_and_verify_trailers`] succeeds.
 ///
 /// Known client variations are accepted: `\n` instead of `\r\n` at the end of a line, any number of line ends after the
 /// last chunk or trailer, a blank line before the trailers, and extra parameters in a chunk's header line.
@@ -146,7 +146,7 @@ impl AwsChunkedDecoder {
 
     /// Consumes the next piece of the body, and appends its payload bytes to `out` without copying. After an error,
     /// every further call fails too.
-    pub fn push(&mut self, input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
+    pub fn decode_into(&mut self, input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
         let result = self.advance(input, out);
         if result.is_err() {
             self.state = DecoderState::Failed;
@@ -178,7 +178,7 @@ impl AwsChunkedDecoder {
                     let left = left - take_len as u64;
                     self.state = DecoderState::Data { remaining: left };
                     if left == 0 {
-                        self.end_chunk()?;
+                        self.verify_chunk_signature()?;
                         self.state = DecoderState::DataEnd;
                     }
                 }
@@ -238,7 +238,7 @@ impl AwsChunkedDecoder {
             self.claimed_signature.extend_from_slice(signature);
         }
         if size == 0 {
-            self.end_chunk()?;
+            self.verify_chunk_signature()?;
             self.state = DecoderState::Trailers;
         } else {
             self.state = DecoderState::Data { remaining: size };
@@ -246,10 +246,10 @@ impl AwsChunkedDecoder {
         Ok(())
     }
 
-    fn end_chunk(&mut self) -> Result<(), AuthError> {
+    fn verify_chunk_signature(&mut self) -> Result<(), AuthError> {
         let hash = std::mem::take(&mut self.hash);
         match &mut self.payload.chain {
-            Some(chain) => verify_body_signature(&chain.sign_chunk(hash), &self.claimed_signature),
+            Some(chain) => verify_body_signature(&chain.sign_next_chunk(hash), &self.claimed_signature),
             None => Ok(()),
         }
     }
@@ -288,7 +288,7 @@ impl AwsChunkedDecoder {
     /// trailers' signature has been verified too.
     ///
     /// Errors: the body ended before its last chunk, a declared trailer is missing, or the trailer signature is wrong.
-    pub fn finish(mut self) -> Result<HeaderMap, AuthError> {
+    pub fn finish_and_verify_trailers(mut self) -> Result<HeaderMap, AuthError> {
         if self.state != DecoderState::Trailers {
             return Err(AuthError::Truncated);
         }

@@ -69,7 +69,7 @@ pub(super) fn encode_chunked(
             body.extend_from_slice(b";chunk-signature=");
             let mut hash = PayloadHasher::default();
             hash.update(chunk);
-            body.extend_from_slice(&chain.sign_chunk(hash));
+            body.extend_from_slice(&chain.sign_next_chunk(hash));
         }
         body.extend_from_slice(b"\r\n");
         if !chunk.is_empty() {
@@ -103,16 +103,19 @@ fn decode_chunked(kind: u8, body: &[u8], cuts: &[u8]) -> DecodeOutcome {
         cut_index = (cut_index + 1) % cuts.len().max(1);
         let (piece, tail) = rest.split_at(len);
         rest = tail;
-        result = decoder.push(Bytes::copy_from_slice(piece), &mut out);
+        result = decoder.decode_into(Bytes::copy_from_slice(piece), &mut out);
         assert!(decoder.line.len() <= MAX_TRAILER_BYTES, "the line buffer exceeds its limit");
         assert!(decoder.trailers.len() <= 1);
         if result.is_err() {
-            assert!(decoder.push(Bytes::from_static(b"0\r\n"), &mut Vec::new()).is_err(), "errors are permanent");
+            assert!(
+                decoder.decode_into(Bytes::from_static(b"0\r\n"), &mut Vec::new()).is_err(),
+                "errors are permanent"
+            );
         }
     }
     let out = out.concat();
     assert!(out.len() <= body.len());
-    (out, result.and_then(|()| decoder.finish()))
+    (out, result.and_then(|()| decoder.finish_and_verify_trailers()))
 }
 
 /// Fuzzes the decoder. The first bytes of `data` select the kind of body, how it is built and how it is split. The

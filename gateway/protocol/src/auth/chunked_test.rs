@@ -34,7 +34,7 @@ fn decode<'a>(
     for piece in pieces {
         let piece = Bytes::copy_from_slice(piece);
         let mut out = Vec::new();
-        decoder.push(piece.clone(), &mut out)?;
+        decoder.decode_into(piece.clone(), &mut out)?;
         assert!(decoder.line.len() < MAX_TRAILER_BYTES, "more than a line is kept");
         for part in out {
             assert!(!part.is_empty());
@@ -42,7 +42,7 @@ fn decode<'a>(
             bytes.extend_from_slice(&part);
         }
     }
-    Ok((bytes, decoder.finish()?))
+    Ok((bytes, decoder.finish_and_verify_trailers()?))
 }
 
 fn decode_unsigned(body: &str) -> Result<(Vec<u8>, HeaderMap), AuthError> {
@@ -171,7 +171,7 @@ fn the_memory_of_a_line_is_bounded() {
             let failed = body.chunks(size).any(|piece| {
                 consumed += piece.len();
                 assert!(decoder.line.len() <= limit);
-                decoder.push(Bytes::copy_from_slice(piece), &mut Vec::new()).is_err()
+                decoder.decode_into(Bytes::copy_from_slice(piece), &mut Vec::new()).is_err()
             });
             assert!(failed && (consumed <= limit + size), "{consumed} {limit}");
         }
@@ -182,11 +182,11 @@ fn the_memory_of_a_line_is_bounded() {
 fn after_an_error_nothing_is_accepted_any_more() {
     let mut decoder = AwsChunkedDecoder::new(unsigned_payload());
     let mut out = Vec::new();
-    assert!(decoder.push(Bytes::from_static(b"no size\r\n"), &mut out).is_err());
+    assert!(decoder.decode_into(Bytes::from_static(b"no size\r\n"), &mut out).is_err());
     let good = Bytes::from_static(b"1\r\nx\r\n0\r\nx-amz-checksum-crc32:a\r\n");
-    assert!(decoder.push(good, &mut out).is_err());
+    assert!(decoder.decode_into(good, &mut out).is_err());
     assert!(out.is_empty());
-    assert_eq!(decoder.finish(), Err(AuthError::Truncated));
+    assert_eq!(decoder.finish_and_verify_trailers(), Err(AuthError::Truncated));
 }
 
 #[test]

@@ -154,38 +154,40 @@ impl AuthError {
 
 impl From<AuthError> for S3Error {
     fn from(error: AuthError) -> Self {
-        let s3_error = S3Error::with(error.code(), error.to_string());
+        let s3_error = S3Error::with_message(error.code(), error.to_string());
         match error {
             AuthError::TwoMechanisms | AuthError::UnknownMechanism | AuthError::InvalidVersion2 => {
-                s3_error.detail("ArgumentName", "Authorization")
+                s3_error.with_detail("ArgumentName", "Authorization")
             }
             AuthError::BadContentSha256(given) => {
-                s3_error.detail("ArgumentName", "x-amz-content-sha256").detail("ArgumentValue", given)
+                s3_error.with_detail("ArgumentName", "x-amz-content-sha256").with_detail("ArgumentValue", given)
             }
-            AuthError::BadHeader(name) => s3_error.detail("ArgumentName", name),
-            AuthError::WrongRegion { expected, .. } => s3_error.detail("Region", expected),
+            AuthError::BadHeader(name) => s3_error.with_detail("ArgumentName", name),
+            AuthError::WrongRegion { expected, .. } => s3_error.with_detail("Region", expected),
             AuthError::TimeTooSkewed { request_ms, now_ms } => s3_error
-                .detail("RequestTime", format_iso_time(request_ms))
-                .detail("ServerTime", format_iso_time(now_ms))
-                .detail("MaxAllowedSkewMilliseconds", MAX_SKEW_MS.to_string()),
+                .with_detail("RequestTime", format_iso_time(request_ms))
+                .with_detail("ServerTime", format_iso_time(now_ms))
+                .with_detail("MaxAllowedSkewMilliseconds", MAX_SKEW_MS.to_string()),
             AuthError::NotYetValid { request_ms, now_ms } => s3_error
-                .detail("RequestTime", format_iso_time(request_ms))
-                .detail("ServerTime", format_iso_time(now_ms)),
+                .with_detail("RequestTime", format_iso_time(request_ms))
+                .with_detail("ServerTime", format_iso_time(now_ms)),
             AuthError::Expired { expires_seconds, expires_at_ms, now_ms } => {
                 let s3_error = match expires_seconds {
-                    Some(seconds) => s3_error.detail("X-Amz-Expires", seconds.to_string()),
+                    Some(seconds) => s3_error.with_detail("X-Amz-Expires", seconds.to_string()),
                     None => s3_error,
                 };
-                s3_error.detail("Expires", format_iso_time(expires_at_ms)).detail("ServerTime", format_iso_time(now_ms))
+                s3_error
+                    .with_detail("Expires", format_iso_time(expires_at_ms))
+                    .with_detail("ServerTime", format_iso_time(now_ms))
             }
-            AuthError::HeadersNotSigned(names) => s3_error.detail("HeadersNotSigned", names),
+            AuthError::HeadersNotSigned(names) => s3_error.with_detail("HeadersNotSigned", names),
             AuthError::SignatureDoesNotMatch(mismatch) => {
                 let s3_error = s3_error
-                    .detail("AWSAccessKeyId", mismatch.access_key)
-                    .detail("StringToSign", mismatch.string_to_sign)
-                    .detail("SignatureProvided", mismatch.signature_provided);
+                    .with_detail("AWSAccessKeyId", mismatch.access_key)
+                    .with_detail("StringToSign", mismatch.string_to_sign)
+                    .with_detail("SignatureProvided", mismatch.signature_provided);
                 match mismatch.canonical_request {
-                    Some(canonical) => s3_error.detail("CanonicalRequest", canonical),
+                    Some(canonical) => s3_error.with_detail("CanonicalRequest", canonical),
                     None => s3_error,
                 }
             }

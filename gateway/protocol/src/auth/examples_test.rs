@@ -120,7 +120,7 @@ impl V4TestRequest {
             headers: &self.headers,
         };
         let rules = SignatureRules::for_s3("us-east-1");
-        let added = sign::sign_headers(&request, body_hash, credentials, &rules, NOW_MS).unwrap();
+        let added = sign::build_signature_headers(&request, body_hash, credentials, &rules, NOW_MS).unwrap();
         self.headers.extend(added);
         self
     }
@@ -202,7 +202,7 @@ fn the_documented_presigned_url_is_accepted_and_reproduced() {
     };
     let credentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
     assert_eq!(
-        sign::presign(&request, credentials, &SignatureRules::for_s3("us-east-1"), NOW_MS, 86400),
+        sign::presigned_query(&request, credentials, &SignatureRules::for_s3("us-east-1"), NOW_MS, 86400),
         test_request.query
     );
 }
@@ -251,9 +251,9 @@ fn decode(payload: PayloadEncoding, body: Vec<u8>) -> Result<(usize, HeaderMap),
     let PayloadEncoding::Chunked(chunked) = payload else { panic!("not chunked: {payload:?}") };
     let mut decoder = AwsChunkedDecoder::new(chunked);
     let mut out = Vec::new();
-    decoder.push(Bytes::from(body), &mut out)?;
+    decoder.decode_into(Bytes::from(body), &mut out)?;
     assert!(out.iter().all(|piece| piece.iter().all(|byte| *byte == b'a')));
-    Ok((out.iter().map(Bytes::len).sum(), decoder.finish()?))
+    Ok((out.iter().map(Bytes::len).sum(), decoder.finish_and_verify_trailers()?))
 }
 
 #[test]

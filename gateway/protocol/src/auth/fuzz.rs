@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use sha1::Sha1;
 
 use super::canonical::{CanonicalRequest, CanonicalVariants};
-use super::sign::{RequestToSign, SigningCredentials, presign, sign_headers, uri_encode};
+use super::sign::{RequestToSign, SigningCredentials, build_signature_headers, presigned_query, uri_encode};
 use super::{AuthError, ParsedAuth, PayloadEncoding, SignatureRules, SignedRequest, parse_authentication, version2};
 use crate::auth::fuzz_head::{self, FuzzHead, decode_parameters, split_at_nul};
 use crate::operation::RequestTarget;
@@ -226,8 +226,8 @@ fn apply_edits(head: &FuzzHead, data: &[u8]) -> Option<FuzzHead> {
 pub(super) fn sign_head(head: &mut FuzzHead, body: &str) {
     let request =
         RequestToSign { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
-    let added =
-        sign_headers(&request, body, CREDENTIALS, &rules(), NOW_MS).expect("the credentials are valid in a header");
+    let added = build_signature_headers(&request, body, CREDENTIALS, &rules(), NOW_MS)
+        .expect("the credentials are valid in a header");
     head.headers.extend(added);
 }
 
@@ -279,7 +279,7 @@ pub fn sigv4_query(data: &[u8]) -> bool {
     let Some(head) = strip_authentication(data) else { return false };
     let request =
         RequestToSign { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
-    let query = presign(&request, CREDENTIALS, &rules(), NOW_MS, EXPIRES_SECONDS);
+    let query = presigned_query(&request, CREDENTIALS, &rules(), NOW_MS, EXPIRES_SECONDS);
     let Some(head) = head.with_query(&query) else { return false };
 
     assert!(

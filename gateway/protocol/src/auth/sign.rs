@@ -46,7 +46,7 @@ pub struct RequestToSign<'a> {
 /// and `authorization`. `payload_hash` is the body's hash, or [`UNSIGNED_PAYLOAD`].
 ///
 /// Errors: the access key or the region is not valid in a header.
-pub fn sign_headers(
+pub fn build_signature_headers(
     request: &RequestToSign,
     payload_hash: &str,
     credentials: SigningCredentials,
@@ -85,7 +85,7 @@ pub fn sign_headers(
 
 /// Returns the full query of a presigned URL: the request's parameters, then the signature's. The URL is valid from
 /// `now_ms` for `expires_seconds`, at most a week. The body is not signed, unless `rules.assumed_body_hash` is set.
-pub fn presign(
+pub fn presigned_query(
     request: &RequestToSign,
     credentials: SigningCredentials,
     rules: &SignatureRules,

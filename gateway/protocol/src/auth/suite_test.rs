@@ -147,7 +147,7 @@ fn each_case_is_signed_and_verified_in_the_header() {
             headers.insert("x-amz-content-sha256", HeaderValue::from_str(&case.body_hash()).unwrap());
         }
         let request = RequestToSign { method: &method, raw_path, raw_query, headers: &headers };
-        let added = sign::sign_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
+        let added = sign::build_signature_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
         let (_, authorization) = added.last().unwrap();
         let signature = authorization.to_str().unwrap().rsplit('=').next().unwrap();
         assert_eq!(signature, case.header_signature, "{}", case.name);
@@ -170,7 +170,7 @@ fn each_case_is_presigned_and_verified_in_the_query() {
             raw_query = format!("X-Amz-Security-Token={}", sign::uri_encode(case.session_token));
         }
         let request = RequestToSign { method: &method, raw_path, raw_query: &raw_query, headers: &headers };
-        let query = sign::presign(&request, CREDENTIALS, &rules, NOW_MS, 3600);
+        let query = sign::presigned_query(&request, CREDENTIALS, &rules, NOW_MS, 3600);
         assert_eq!(query.rsplit('=').next().unwrap(), case.query_signature, "{}", case.name);
 
         let head = RequestHead { method: &method, raw_path, raw_query: &query, headers: &headers, bucket_of_host: "" };
@@ -186,7 +186,7 @@ fn a_signature_of_the_normalised_path_does_not_hold_for_the_path_as_it_is() {
         let mut headers = case.headers();
         let rules = case.rules();
         let request = RequestToSign { method: &method, raw_path: case.target, raw_query: "", headers: &headers };
-        let added = sign::sign_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
+        let added = sign::build_signature_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
         headers.extend(added);
         let head = RequestHead {
             method: &method,

@@ -81,7 +81,7 @@ fn any_region_is_accepted_if_none_is_configured() {
         let headers = HeaderMap::from_iter([(http::header::HOST, HeaderValue::from_static("h"))]);
         let unsigned = RequestToSign { method: &Method::GET, raw_path: "/b/k", raw_query: "", headers: &headers };
         let credentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
-        let query = sign::presign(&unsigned, credentials, &SignatureRules::for_s3(region), NOW_MS, 60);
+        let query = sign::presigned_query(&unsigned, credentials, &SignatureRules::for_s3(region), NOW_MS, 60);
         let test_request = V4TestRequest::new(Method::GET, &format!("/b/k?{query}"), &[("host", "h")]);
         let head = RequestHead {
             method: &test_request.method,
@@ -285,7 +285,7 @@ fn amz_parameters_of_a_presigned_query_count_as_headers() {
                &X-Amz-Content-Sha256=UNSIGNED-PAYLOAD";
     let request = RequestToSign { method: &Method::PUT, raw_path: "/b/k", raw_query: query_params, headers: &headers };
     let credentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
-    let query = sign::presign(&request, credentials, &SignatureRules::for_s3("us-east-1"), NOW_MS, 60);
+    let query = sign::presigned_query(&request, credentials, &SignatureRules::for_s3("us-east-1"), NOW_MS, 60);
     let test_request = V4TestRequest::new(Method::PUT, &format!("/b/k?{query}"), &[("host", "h")]);
     let signed = test_request.parse_signed().unwrap();
     assert!(matches!(signed.verify(SECRET_KEY), Ok(PayloadEncoding::Unsigned)));

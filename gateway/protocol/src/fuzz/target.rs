@@ -34,7 +34,7 @@ fn parse_target(host: &str, path: &str, query: Option<&str>) -> Option<RequestTa
 pub fn request_target(data: &[u8]) -> bool {
     let Some(head) = FuzzHead::parse(split_at_nul(data).0) else { return false };
     let mut parts = head.to_parts();
-    let Ok(host) = host::extract_host(&mut parts) else { return false };
+    let Ok(host) = host::resolve_and_set_host_header(&mut parts) else { return false };
     assert!(head.http_1_0 || !host.is_empty());
     let hosts: Vec<_> = parts.headers.get_all(header::HOST).iter().map(HeaderValue::as_bytes).collect();
     assert_eq!(hosts, if host.is_empty() { vec![] } else { vec![host.as_bytes()] });
@@ -71,7 +71,7 @@ pub fn request_target(data: &[u8]) -> bool {
     }
 
     let reversed = RequestTarget { query: RequestParams(query.0.iter().rev().cloned().collect()), ..target.clone() };
-    let route = |target| router::route(&head.method, target, &parts.headers).ok().map(|row| row.operation);
+    let route = |target| router::find_operation(&head.method, target, &parts.headers).ok().map(|row| row.operation);
     assert_eq!(route(&target), route(&reversed));
     true
 }

@@ -28,9 +28,11 @@ fn is_exempt(name: &str) -> bool {
 /// `InvalidPolicyDocument` for a malformed policy. `AccessDenied` for an expired policy, a failed condition, or a field
 /// without a condition.
 pub fn check_post_policy(policy: &str, fields: &FormFields, now_ms: u64) -> Result<RangeInclusive<u64>, S3Error> {
-    let invalid = |problem: &str| S3Error::with(Code::InvalidPolicyDocument, format!("Invalid Policy: {problem}"));
-    let denied =
-        |problem: String| Err(S3Error::with(Code::AccessDenied, format!("Invalid according to Policy: {problem}")));
+    let invalid =
+        |problem: &str| S3Error::with_message(Code::InvalidPolicyDocument, format!("Invalid Policy: {problem}"));
+    let denied = |problem: String| {
+        Err(S3Error::with_message(Code::AccessDenied, format!("Invalid according to Policy: {problem}")))
+    };
     let document = BASE64.decode(policy.trim()).map_err(|_| invalid("the policy is not Base64."))?;
     let document: Value = serde_json::from_slice(&document).map_err(|_| invalid("Invalid JSON."))?;
     let expiration = document.get("expiration").ok_or_else(|| invalid("Policy missing expiration."))?;

@@ -52,7 +52,7 @@ fn parse_form(data: &[u8], piece: usize) -> Option<ParsedForm> {
     let mut parser = FormParser::new(DELIMITER.to_vec());
     let mut pieces = data.chunks(piece);
     let file_start = loop {
-        if let Some(file_start) = parser.push(pieces.next()?).ok()? {
+        if let Some(file_start) = parser.feed_until_file(pieces.next()?).ok()? {
             break file_start;
         }
     };

@@ -18,7 +18,7 @@ use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::operation::MAX_KEY_LEN;
 use crate::tags::TaggedResource;
-use crate::xml::read_tagging;
+use crate::xml::parse_tagging_xml;
 
 /// The placeholder for the uploaded file's name.
 const FILE_NAME_PLACEHOLDER: &str = "${filename}";
@@ -51,7 +51,7 @@ impl FormFields {
             let name = name.to_ascii_lowercase();
             if fields.get(&name).is_some() {
                 let problem = "A form field is specified more than once.";
-                return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name));
+                return Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name));
             }
             // The placeholder may occur many times, so limit the expanded size.
             len += value.len() + value.matches(FILE_NAME_PLACEHOLDER).count() * file_name.len();
@@ -78,12 +78,12 @@ impl FormFields {
     pub fn object_key(&self) -> Result<&str, S3Error> {
         let key = self.get("key").ok_or_else(|| missing_field_error("key"))?;
         match key.len() {
-            0 => Err(S3Error::with(Code::InvalidArgument, "User key must have a length greater than 0.")
-                .detail("ArgumentName", "key")),
+            0 => Err(S3Error::with_message(Code::InvalidArgument, "User key must have a length greater than 0.")
+                .with_detail("ArgumentName", "key")),
             1..=MAX_KEY_LEN => Ok(key),
             len => Err(S3Error::new(Code::KeyTooLongError)
-                .detail("Size", len.to_string())
-                .detail("MaxSizeAllowed", MAX_KEY_LEN.to_string())),
+                .with_detail("Size", len.to_string())
+                .with_detail("MaxSizeAllowed", MAX_KEY_LEN.to_string())),
         }
     }
 
@@ -93,8 +93,9 @@ impl FormFields {
     /// # Errors
     /// `InvalidArgument` for a field that is not a valid header, or a header that must be a field. Also any tag error.
     pub fn to_headers(&self, request: &HeaderMap, length: u64) -> Result<HeaderMap, S3Error> {
-        let invalid =
-            |name: &str, problem: &str| Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name));
+        let invalid = |name: &str, problem: &str| {
+            Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name))
+        };
         let mut headers = request.clone();
         if let Some(name) = request.keys().find(|name| name.as_str().starts_with("x-amz-") || **name == CONTENT_MD5) {
             return invalid(
@@ -138,12 +139,12 @@ pub fn missing_field_error(name: &str) -> S3Error {
     let problem = format!(
         "Bucket POST must contain a field named '{name}'.  If it is specified, please check the order of the fields."
     );
-    S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name)
+    S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name)
 }
 
 /// Converts a `Tagging` document to the format of the `x-amz-tagging` header.
 fn tags_as_query(document: &str) -> Result<String, S3Error> {
-    let tags = read_tagging(document.as_bytes(), TaggedResource::Object)?;
+    let tags = parse_tagging_xml(document.as_bytes(), TaggedResource::Object)?;
     let pairs: Vec<_> = tags.iter().map(|(key, value)| format!("{}={}", uri_encode(key), uri_encode(value))).collect();
     Ok(pairs.join("&"))
 }

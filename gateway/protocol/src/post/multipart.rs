@@ -82,7 +82,7 @@ impl FormParser {
     ///
     /// # Errors
     /// `MalformedPOSTRequest`, `MaxPostPreDataLengthExceeded`, or `InvalidArgument` if the form has no file.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<Option<FormFileStart>, S3Error> {
+    pub fn feed_until_file(&mut self, bytes: &[u8]) -> Result<Option<FormFileStart>, S3Error> {
         self.buffer.extend_from_slice(bytes);
         loop {
             let delimiter = self.delimiter.clone();
@@ -96,7 +96,9 @@ impl FormParser {
                 FormParserState::Line => {
                     if self.buffer.starts_with(b"--") {
                         let problem = "POST requires exactly one file upload per request.";
-                        return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", "file"));
+                        return Err(
+                            S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", "file")
+                        );
                     }
                     let Some(blanks) = self.take_until(b"\r\n")? else { return Ok(None) };
                     if !blanks.iter().all(|byte| matches!(byte, b' ' | b'\t')) {
@@ -227,12 +229,12 @@ impl FormFileReader {
                 let Some(mut file) = file else { return Ok(None) };
                 let (bytes, is_last) = file.next_bytes().await?;
                 len += bytes.len() as u64;
-                let size_error = |code| S3Error::new(code).detail("ProposedSize", len.to_string());
+                let size_error = |code| S3Error::new(code).with_detail("ProposedSize", len.to_string());
                 if len > max {
-                    return Err(size_error(Code::EntityTooLarge).detail("MaxSizeAllowed", max.to_string()));
+                    return Err(size_error(Code::EntityTooLarge).with_detail("MaxSizeAllowed", max.to_string()));
                 }
                 if is_last && len < min {
-                    return Err(size_error(Code::EntityTooSmall).detail("MinSizeAllowed", min.to_string()));
+                    return Err(size_error(Code::EntityTooSmall).with_detail("MinSizeAllowed", min.to_string()));
                 }
                 Ok(Some((bytes, (Some(file).filter(|_| !is_last), len))))
             }

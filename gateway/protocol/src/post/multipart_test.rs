@@ -17,7 +17,7 @@ async fn parse_form(body: &[u8], piece: usize) -> Result<(FormFileStart, Vec<u8>
     let mut pieces = body.chunks(piece);
     let file_start = loop {
         let piece = pieces.next().ok_or(Code::IncompleteBody)?;
-        if let Some(file_start) = parser.push(piece).map_err(|error| error.code)? {
+        if let Some(file_start) = parser.feed_until_file(piece).map_err(|error| error.code)? {
             break file_start;
         }
     };

@@ -34,19 +34,19 @@ impl ConditionKeySet {
     pub const VERSION: Self = Self(1 << 16);
     pub const EXISTING_TAGS: Self = Self(1 << 17);
 
-    pub const LOCK: Self = Self::RETENTION.and(Self::LEGAL_HOLD);
-    pub const PRECONDITIONS: Self = Self::IF_MATCH.and(Self::IF_NONE_MATCH);
+    pub const LOCK: Self = Self::RETENTION.union(Self::LEGAL_HOLD);
+    pub const PRECONDITIONS: Self = Self::IF_MATCH.union(Self::IF_NONE_MATCH);
     /// The condition keys for the attributes that are stored with an object or an upload.
     pub const ATTRIBUTES: Self = Self::ACL
-        .and(Self::STORAGE_CLASS)
-        .and(Self::REDIRECT)
-        .and(Self::ENCRYPTION)
-        .and(Self::OBJECT_TAGS)
-        .and(Self::LOCK);
+        .union(Self::STORAGE_CLASS)
+        .union(Self::REDIRECT)
+        .union(Self::ENCRYPTION)
+        .union(Self::OBJECT_TAGS)
+        .union(Self::LOCK);
 
     /// Returns the union of the two sets.
     #[inline]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -76,27 +76,27 @@ impl ConditionKeySet {
     pub fn for_action(action: &str) -> Self {
         let Some(name) = action.strip_prefix("s3:") else {
             // IAM and STS supply these for their own tags.
-            return Self::BUCKET_TAGS.and(Self::BUCKET_TAG_KEYS);
+            return Self::BUCKET_TAGS.union(Self::BUCKET_TAG_KEYS);
         };
-        let existing_version = Self::EXISTING_TAGS.and(Self::VERSION);
+        let existing_version = Self::EXISTING_TAGS.union(Self::VERSION);
         match name {
             "ListBucket" | "ListBucketVersions" => Self::LISTING,
-            "CreateBucket" => Self::ACL.and(Self::OWNERSHIP).and(Self::BUCKET_TAGS).and(Self::BUCKET_TAG_KEYS),
+            "CreateBucket" => Self::ACL.union(Self::OWNERSHIP).union(Self::BUCKET_TAGS).union(Self::BUCKET_TAG_KEYS),
             "PutBucketAcl" => Self::ACL,
-            "TagResource" => Self::BUCKET_TAGS.and(Self::BUCKET_TAG_KEYS),
+            "TagResource" => Self::BUCKET_TAGS.union(Self::BUCKET_TAG_KEYS),
             "UntagResource" => Self::BUCKET_TAG_KEYS,
             "PutObject" => Self::ATTRIBUTES
-                .and(Self::COPY_SOURCE)
-                .and(Self::METADATA_DIRECTIVE)
-                .and(Self::PRECONDITIONS)
-                .and(Self::CREATION),
-            "PutObjectAcl" => Self::EXISTING_TAGS.and(Self::ACL).and(Self::STORAGE_CLASS),
-            "PutObjectVersionAcl" => existing_version.and(Self::ACL).and(Self::STORAGE_CLASS),
-            "PutObjectTagging" => Self::EXISTING_TAGS.and(Self::OBJECT_TAGS),
-            "PutObjectVersionTagging" => existing_version.and(Self::OBJECT_TAGS),
+                .union(Self::COPY_SOURCE)
+                .union(Self::METADATA_DIRECTIVE)
+                .union(Self::PRECONDITIONS)
+                .union(Self::CREATION),
+            "PutObjectAcl" => Self::EXISTING_TAGS.union(Self::ACL).union(Self::STORAGE_CLASS),
+            "PutObjectVersionAcl" => existing_version.union(Self::ACL).union(Self::STORAGE_CLASS),
+            "PutObjectTagging" => Self::EXISTING_TAGS.union(Self::OBJECT_TAGS),
+            "PutObjectVersionTagging" => existing_version.union(Self::OBJECT_TAGS),
             "PutObjectRetention" => Self::RETENTION,
             "PutObjectLegalHold" => Self::LEGAL_HOLD,
-            "UpdateObjectEncryption" => Self::EXISTING_TAGS.and(Self::ENCRYPTION),
+            "UpdateObjectEncryption" => Self::EXISTING_TAGS.union(Self::ENCRYPTION),
             "DeleteObject" => Self::IF_MATCH,
             "DeleteObjectVersion" => Self::VERSION,
             "GetObject"

@@ -5,7 +5,7 @@ use crate::table::OPERATION_TABLE;
 #[test]
 fn a_row_uses_only_keys_that_its_action_has_and_defers_only_those() {
     for row in OPERATION_TABLE.iter().filter(|row| row.is_implemented()) {
-        let action = row.actions(&RequestedVersion::Current)[0];
+        let action = row.required_actions(&RequestedVersion::Current)[0];
         assert!(ConditionKeySet::for_action(action).contains(row.keys), "{:?}", row.operation);
         assert!(row.keys.contains(row.deferred), "{:?}", row.operation);
     }

@@ -122,38 +122,38 @@ impl OperationSpec {
         Self { mark, ..self }
     }
 
-    const fn requires(self, parameter: &'static str) -> Self {
+    const fn requires_param(self, parameter: &'static str) -> Self {
         Self { required: Some(parameter), ..self }
     }
 
     /// Sets the required IAM actions, and marks the operation as implemented.
-    const fn needs(self, actions: &'static [&'static str]) -> Self {
+    const fn needs_actions(self, actions: &'static [&'static str]) -> Self {
         Self { current_actions: actions, version_actions: actions, handler: HandlerBinding::Bound, ..self }
     }
 
     /// Sets the IAM actions that are required, instead of the usual ones, when the request names a version.
-    const fn of_version(self, actions: &'static [&'static str]) -> Self {
+    const fn version_actions(self, actions: &'static [&'static str]) -> Self {
         Self { version_actions: actions, versioned: true, ..self }
     }
 
-    const fn reads(self, document_len: usize) -> Self {
+    const fn max_body_len(self, document_len: usize) -> Self {
         Self { document_len, ..self }
     }
 
-    const fn takes(self, promises: &'static [HeaderFamily]) -> Self {
+    const fn accepts_headers(self, promises: &'static [HeaderFamily]) -> Self {
         Self { promises, ..self }
     }
 
-    const fn uses(self, keys: ConditionKeySet) -> Self {
-        Self { keys: self.keys.and(keys), ..self }
+    const fn condition_keys(self, keys: ConditionKeySet) -> Self {
+        Self { keys: self.keys.union(keys), ..self }
     }
 
-    const fn defers(self, keys: ConditionKeySet) -> Self {
-        Self { deferred: keys, ..self.uses(keys) }
+    const fn deferred_keys(self, keys: ConditionKeySet) -> Self {
+        Self { deferred: keys, ..self.condition_keys(keys) }
     }
 
     /// Returns the IAM actions that must all be allowed for a request that addresses `version`.
-    pub fn actions(&self, version: &RequestedVersion) -> &'static [&'static str] {
+    pub fn required_actions(&self, version: &RequestedVersion) -> &'static [&'static str] {
         match version {
             RequestedVersion::Current => self.current_actions,
             RequestedVersion::Null | RequestedVersion::Id(_) => self.version_actions,
@@ -182,208 +182,208 @@ const GET_HOLD: &[&str] = &["s3:GetObjectLegalHold"];
 const PUT_HOLD: &[&str] = &["s3:PutObjectLegalHold"];
 const UPDATE_ENCRYPTION: &[&str] = &["s3:UpdateObjectEncryption"];
 
-const NEW_OBJECT: ConditionKeySet = K::ATTRIBUTES.and(K::CREATION);
-const NEW_BUCKET_TAGS: ConditionKeySet = K::BUCKET_TAGS.and(K::BUCKET_TAG_KEYS);
+const NEW_OBJECT: ConditionKeySet = K::ATTRIBUTES.union(K::CREATION);
+const NEW_BUCKET_TAGS: ConditionKeySet = K::BUCKET_TAGS.union(K::BUCKET_TAG_KEYS);
 
 /// The operation table. Among rows that differ only in their `mark`, the row with `OperationSelector::Nothing` must
 /// come last, because the router takes the first match.
 #[rustfmt::skip]
 pub static OPERATION_TABLE: &[OperationSpec] = &[
-    spec(O::ListBuckets, "GET", Service, "").needs(&["s3:ListAllMyBuckets"]),
+    spec(O::ListBuckets, "GET", Service, "").needs_actions(&["s3:ListAllMyBuckets"]),
 
-    spec(O::CreateBucket, "PUT", Bucket, "").needs(&["s3:CreateBucket"]).reads(64 << 10)
-        .takes(&[P::Acl])
-        .uses(K::ACL.and(K::OWNERSHIP)).defers(NEW_BUCKET_TAGS),
-    spec(O::HeadBucket, "HEAD", Bucket, "").needs(LIST_BUCKET),
-    spec(O::DeleteBucket, "DELETE", Bucket, "").needs(&["s3:DeleteBucket"]),
-    spec(O::GetBucketLocation, "GET", Bucket, "location").needs(&["s3:GetBucketLocation"]),
-    spec(O::GetBucketVersioning, "GET", Bucket, "versioning").needs(&["s3:GetBucketVersioning"]),
-    spec(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs(&["s3:PutBucketVersioning"]).reads(16 << 10),
-    spec(O::GetBucketLifecycleConfiguration, "GET", Bucket, "lifecycle").needs(&["s3:GetLifecycleConfiguration"]),
-    spec(O::PutBucketLifecycleConfiguration, "PUT", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"])
-        .reads(1 << 20),
-    spec(O::DeleteBucketLifecycle, "DELETE", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"]),
+    spec(O::CreateBucket, "PUT", Bucket, "").needs_actions(&["s3:CreateBucket"]).max_body_len(64 << 10)
+        .accepts_headers(&[P::Acl])
+        .condition_keys(K::ACL.union(K::OWNERSHIP)).deferred_keys(NEW_BUCKET_TAGS),
+    spec(O::HeadBucket, "HEAD", Bucket, "").needs_actions(LIST_BUCKET),
+    spec(O::DeleteBucket, "DELETE", Bucket, "").needs_actions(&["s3:DeleteBucket"]),
+    spec(O::GetBucketLocation, "GET", Bucket, "location").needs_actions(&["s3:GetBucketLocation"]),
+    spec(O::GetBucketVersioning, "GET", Bucket, "versioning").needs_actions(&["s3:GetBucketVersioning"]),
+    spec(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs_actions(&["s3:PutBucketVersioning"]).max_body_len(16 << 10),
+    spec(O::GetBucketLifecycleConfiguration, "GET", Bucket, "lifecycle").needs_actions(&["s3:GetLifecycleConfiguration"]),
+    spec(O::PutBucketLifecycleConfiguration, "PUT", Bucket, "lifecycle").needs_actions(&["s3:PutLifecycleConfiguration"])
+        .max_body_len(1 << 20),
+    spec(O::DeleteBucketLifecycle, "DELETE", Bucket, "lifecycle").needs_actions(&["s3:PutLifecycleConfiguration"]),
     spec(O::GetObjectLockConfiguration, "GET", Bucket, "object-lock")
-        .needs(&["s3:GetBucketObjectLockConfiguration"]),
+        .needs_actions(&["s3:GetBucketObjectLockConfiguration"]),
     spec(O::PutObjectLockConfiguration, "PUT", Bucket, "object-lock")
-        .needs(&["s3:PutBucketObjectLockConfiguration"]).reads(16 << 10),
-    spec(O::GetBucketAcl, "GET", Bucket, "acl").needs(&["s3:GetBucketAcl"]),
-    spec(O::PutBucketAcl, "PUT", Bucket, "acl").needs(&["s3:PutBucketAcl"]).reads(64 << 10)
-        .takes(&[P::Acl])
-        .defers(K::ACL),
+        .needs_actions(&["s3:PutBucketObjectLockConfiguration"]).max_body_len(16 << 10),
+    spec(O::GetBucketAcl, "GET", Bucket, "acl").needs_actions(&["s3:GetBucketAcl"]),
+    spec(O::PutBucketAcl, "PUT", Bucket, "acl").needs_actions(&["s3:PutBucketAcl"]).max_body_len(64 << 10)
+        .accepts_headers(&[P::Acl])
+        .deferred_keys(K::ACL),
     spec(O::GetBucketOwnershipControls, "GET", Bucket, "ownershipControls")
-        .needs(&["s3:GetBucketOwnershipControls"]),
+        .needs_actions(&["s3:GetBucketOwnershipControls"]),
     spec(O::PutBucketOwnershipControls, "PUT", Bucket, "ownershipControls")
-        .needs(&["s3:PutBucketOwnershipControls"]).reads(16 << 10),
+        .needs_actions(&["s3:PutBucketOwnershipControls"]).max_body_len(16 << 10),
     spec(O::DeleteBucketOwnershipControls, "DELETE", Bucket, "ownershipControls")
-        .needs(&["s3:PutBucketOwnershipControls"]),
-    spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(OperationSelector::Value("list-type", "2")).needs(LIST_BUCKET)
-        .uses(K::LISTING),
-    spec(O::ListObjects, "GET", Bucket, "").needs(LIST_BUCKET)
-        .uses(K::LISTING),
-    spec(O::ListObjectVersions, "GET", Bucket, "versions").needs(&["s3:ListBucketVersions"])
-        .uses(K::LISTING),
-    spec(O::ListMultipartUploads, "GET", Bucket, "uploads").needs(&["s3:ListBucketMultipartUploads"]),
-    spec(O::GetBucketPolicy, "GET", Bucket, "policy").needs(&["s3:GetBucketPolicy"]),
-    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs(&["s3:PutBucketPolicy"]).reads(policy::MAX_POLICY_LEN),
-    spec(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs(&["s3:DeleteBucketPolicy"]),
-    spec(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs(&["s3:GetBucketPolicyStatus"]),
-    spec(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs(&["s3:GetBucketPublicAccessBlock"]),
-    spec(O::PutPublicAccessBlock, "PUT", Bucket, "publicAccessBlock").needs(&["s3:PutBucketPublicAccessBlock"])
-        .reads(16 << 10),
+        .needs_actions(&["s3:PutBucketOwnershipControls"]),
+    spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(OperationSelector::Value("list-type", "2")).needs_actions(LIST_BUCKET)
+        .condition_keys(K::LISTING),
+    spec(O::ListObjects, "GET", Bucket, "").needs_actions(LIST_BUCKET)
+        .condition_keys(K::LISTING),
+    spec(O::ListObjectVersions, "GET", Bucket, "versions").needs_actions(&["s3:ListBucketVersions"])
+        .condition_keys(K::LISTING),
+    spec(O::ListMultipartUploads, "GET", Bucket, "uploads").needs_actions(&["s3:ListBucketMultipartUploads"]),
+    spec(O::GetBucketPolicy, "GET", Bucket, "policy").needs_actions(&["s3:GetBucketPolicy"]),
+    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs_actions(&["s3:PutBucketPolicy"]).max_body_len(policy::MAX_POLICY_LEN),
+    spec(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs_actions(&["s3:DeleteBucketPolicy"]),
+    spec(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs_actions(&["s3:GetBucketPolicyStatus"]),
+    spec(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs_actions(&["s3:GetBucketPublicAccessBlock"]),
+    spec(O::PutPublicAccessBlock, "PUT", Bucket, "publicAccessBlock").needs_actions(&["s3:PutBucketPublicAccessBlock"])
+        .max_body_len(16 << 10),
     spec(O::DeletePublicAccessBlock, "DELETE", Bucket, "publicAccessBlock")
-        .needs(&["s3:PutBucketPublicAccessBlock"]),
-    spec(O::GetBucketEncryption, "GET", Bucket, "encryption").needs(&["s3:GetEncryptionConfiguration"]),
-    spec(O::PutBucketEncryption, "PUT", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"])
-        .reads(16 << 10),
-    spec(O::DeleteBucketEncryption, "DELETE", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"]),
-    spec(O::GetBucketLogging, "GET", Bucket, "logging").needs(&["s3:GetBucketLogging"]),
-    spec(O::PutBucketLogging, "PUT", Bucket, "logging").needs(&["s3:PutBucketLogging"]).reads(16 << 10),
-    spec(O::GetBucketCors, "GET", Bucket, "cors").needs(&["s3:GetBucketCORS"]),
-    spec(O::PutBucketCors, "PUT", Bucket, "cors").needs(&["s3:PutBucketCORS"]).reads(64 << 10),
-    spec(O::DeleteBucketCors, "DELETE", Bucket, "cors").needs(&["s3:PutBucketCORS"]),
-    spec(O::GetBucketWebsite, "GET", Bucket, "website").needs(&["s3:GetBucketWebsite"]),
-    spec(O::PutBucketWebsite, "PUT", Bucket, "website").needs(&["s3:PutBucketWebsite"]).reads(128 << 10),
-    spec(O::DeleteBucketWebsite, "DELETE", Bucket, "website").needs(&["s3:DeleteBucketWebsite"]),
-    spec(O::GetBucketTagging, "GET", Bucket, "tagging").needs(&["s3:GetBucketTagging"]),
-    spec(O::PutBucketTagging, "PUT", Bucket, "tagging").needs(&["s3:PutBucketTagging"]).reads(256 << 10),
-    spec(O::DeleteBucketTagging, "DELETE", Bucket, "tagging").needs(&["s3:PutBucketTagging"]),
-    spec(O::GetBucketAbac, "GET", Bucket, "abac").needs(&["s3:GetBucketAbac"]),
-    spec(O::PutBucketAbac, "PUT", Bucket, "abac").needs(&["s3:PutBucketAbac"]).reads(16 << 10),
-    spec(O::ListTagsForResource, "GET", Bucket, RESOURCE_TAGS).needs(&["s3:ListTagsForResource"]),
-    spec(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs(&["s3:TagResource"]).reads(256 << 10)
-        .defers(NEW_BUCKET_TAGS),
-    spec(O::UntagResource, "DELETE", Bucket, RESOURCE_TAGS).requires("tagKeys").needs(&["s3:UntagResource"])
-        .defers(K::BUCKET_TAG_KEYS),
-    spec(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs(&["s3:GetBucketNotification"]),
-    spec(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs(&["s3:PutBucketNotification"])
-        .reads(64 << 10),
-    spec(O::GetBucketReplication, "GET", Bucket, "replication").needs(&["s3:GetReplicationConfiguration"]),
-    spec(O::PutBucketReplication, "PUT", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"])
-        .reads(1 << 20),
-    spec(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"]),
+        .needs_actions(&["s3:PutBucketPublicAccessBlock"]),
+    spec(O::GetBucketEncryption, "GET", Bucket, "encryption").needs_actions(&["s3:GetEncryptionConfiguration"]),
+    spec(O::PutBucketEncryption, "PUT", Bucket, "encryption").needs_actions(&["s3:PutEncryptionConfiguration"])
+        .max_body_len(16 << 10),
+    spec(O::DeleteBucketEncryption, "DELETE", Bucket, "encryption").needs_actions(&["s3:PutEncryptionConfiguration"]),
+    spec(O::GetBucketLogging, "GET", Bucket, "logging").needs_actions(&["s3:GetBucketLogging"]),
+    spec(O::PutBucketLogging, "PUT", Bucket, "logging").needs_actions(&["s3:PutBucketLogging"]).max_body_len(16 << 10),
+    spec(O::GetBucketCors, "GET", Bucket, "cors").needs_actions(&["s3:GetBucketCORS"]),
+    spec(O::PutBucketCors, "PUT", Bucket, "cors").needs_actions(&["s3:PutBucketCORS"]).max_body_len(64 << 10),
+    spec(O::DeleteBucketCors, "DELETE", Bucket, "cors").needs_actions(&["s3:PutBucketCORS"]),
+    spec(O::GetBucketWebsite, "GET", Bucket, "website").needs_actions(&["s3:GetBucketWebsite"]),
+    spec(O::PutBucketWebsite, "PUT", Bucket, "website").needs_actions(&["s3:PutBucketWebsite"]).max_body_len(128 << 10),
+    spec(O::DeleteBucketWebsite, "DELETE", Bucket, "website").needs_actions(&["s3:DeleteBucketWebsite"]),
+    spec(O::GetBucketTagging, "GET", Bucket, "tagging").needs_actions(&["s3:GetBucketTagging"]),
+    spec(O::PutBucketTagging, "PUT", Bucket, "tagging").needs_actions(&["s3:PutBucketTagging"]).max_body_len(256 << 10),
+    spec(O::DeleteBucketTagging, "DELETE", Bucket, "tagging").needs_actions(&["s3:PutBucketTagging"]),
+    spec(O::GetBucketAbac, "GET", Bucket, "abac").needs_actions(&["s3:GetBucketAbac"]),
+    spec(O::PutBucketAbac, "PUT", Bucket, "abac").needs_actions(&["s3:PutBucketAbac"]).max_body_len(16 << 10),
+    spec(O::ListTagsForResource, "GET", Bucket, RESOURCE_TAGS).needs_actions(&["s3:ListTagsForResource"]),
+    spec(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs_actions(&["s3:TagResource"]).max_body_len(256 << 10)
+        .deferred_keys(NEW_BUCKET_TAGS),
+    spec(O::UntagResource, "DELETE", Bucket, RESOURCE_TAGS).requires_param("tagKeys").needs_actions(&["s3:UntagResource"])
+        .deferred_keys(K::BUCKET_TAG_KEYS),
+    spec(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs_actions(&["s3:GetBucketNotification"]),
+    spec(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs_actions(&["s3:PutBucketNotification"])
+        .max_body_len(64 << 10),
+    spec(O::GetBucketReplication, "GET", Bucket, "replication").needs_actions(&["s3:GetReplicationConfiguration"]),
+    spec(O::PutBucketReplication, "PUT", Bucket, "replication").needs_actions(&["s3:PutReplicationConfiguration"])
+        .max_body_len(1 << 20),
+    spec(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs_actions(&["s3:PutReplicationConfiguration"]),
     // These two are MinIO's.
-    spec(O::ListenBucketNotification, "GET", Bucket, "events").needs(&["s3:ListenBucketNotification"]),
-    spec(O::ListenNotification, "GET", Service, "events").needs(&["s3:ListenNotification"]),
+    spec(O::ListenBucketNotification, "GET", Bucket, "events").needs_actions(&["s3:ListenBucketNotification"]),
+    spec(O::ListenNotification, "GET", Service, "events").needs_actions(&["s3:ListenNotification"]),
     // Each key in the body is authorized separately.
-    spec(O::DeleteObjects, "POST", Bucket, "delete").needs(&["s3:DeleteObject"]).reads(MAX_DELETE_BODY_LEN)
-        .uses(K::IF_MATCH),
+    spec(O::DeleteObjects, "POST", Bucket, "delete").needs_actions(&["s3:DeleteObject"]).max_body_len(MAX_DELETE_BODY_LEN)
+        .condition_keys(K::IF_MATCH),
 
-    spec(O::GetObject, "GET", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
-        .takes(&[P::CustomerKey]),
-    spec(O::HeadObject, "HEAD", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
-        .takes(&[P::CustomerKey]),
-    spec(O::GetObjectAttributes, "GET", Object, "attributes").needs(&["s3:GetObject", "s3:GetObjectAttributes"])
-        .of_version(&["s3:GetObjectVersion", "s3:GetObjectVersionAttributes"])
-        .takes(&[P::CustomerKey]),
-    spec(O::GetObjectAcl, "GET", Object, "acl").needs(&["s3:GetObjectAcl"]).of_version(&["s3:GetObjectVersionAcl"]),
-    spec(O::PutObjectAcl, "PUT", Object, "acl").needs(&["s3:PutObjectAcl"]).of_version(&["s3:PutObjectVersionAcl"])
-        .reads(64 << 10).takes(&[P::Acl])
-        .defers(K::ACL),
-    spec(O::GetObjectRetention, "GET", Object, "retention").needs(GET_RETENTION).of_version(GET_RETENTION),
-    spec(O::PutObjectRetention, "PUT", Object, "retention").needs(PUT_RETENTION).of_version(PUT_RETENTION)
-        .reads(16 << 10)
-        .defers(K::RETENTION),
-    spec(O::GetObjectLegalHold, "GET", Object, "legal-hold").needs(GET_HOLD).of_version(GET_HOLD),
-    spec(O::PutObjectLegalHold, "PUT", Object, "legal-hold").needs(PUT_HOLD).of_version(PUT_HOLD)
-        .reads(16 << 10)
-        .defers(K::LEGAL_HOLD),
-    spec(O::GetObjectTagging, "GET", Object, "tagging").needs(&["s3:GetObjectTagging"])
-        .of_version(&["s3:GetObjectVersionTagging"]),
-    spec(O::UpdateObjectEncryption, "PUT", Object, "encryption").needs(UPDATE_ENCRYPTION)
-        .of_version(UPDATE_ENCRYPTION).reads(16 << 10)
-        .defers(K::ENCRYPTION),
-    spec(O::PutObjectTagging, "PUT", Object, "tagging").needs(&["s3:PutObjectTagging"])
-        .of_version(&["s3:PutObjectVersionTagging"]).reads(64 << 10)
-        .defers(K::OBJECT_TAGS),
-    spec(O::DeleteObjectTagging, "DELETE", Object, "tagging").needs(&["s3:DeleteObjectTagging"])
-        .of_version(&["s3:DeleteObjectVersionTagging"]),
-    spec(O::CopyObject, "PUT", Object, "").selected_by(COPY).needs(PUT_OBJECT)
-        .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Source])
-        .uses(NEW_OBJECT.and(K::PRECONDITIONS).and(K::COPY_SOURCE).and(K::METADATA_DIRECTIVE)).defers(K::OBJECT_TAGS),
-    spec(O::RenameObject, "PUT", Object, "renameObject").needs(PUT_OBJECT)
-        .takes(&[P::ETag, P::Rename])
-        .uses(K::CREATION.and(K::PRECONDITIONS)).defers(K::ATTRIBUTES),
-    spec(O::PutObject, "PUT", Object, "").needs(PUT_OBJECT).of_version(PUT_OBJECT)
-        .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Append])
-        .uses(NEW_OBJECT.and(K::PRECONDITIONS)),
+    spec(O::GetObject, "GET", Object, "").needs_actions(GET_OBJECT).version_actions(GET_VERSION)
+        .accepts_headers(&[P::CustomerKey]),
+    spec(O::HeadObject, "HEAD", Object, "").needs_actions(GET_OBJECT).version_actions(GET_VERSION)
+        .accepts_headers(&[P::CustomerKey]),
+    spec(O::GetObjectAttributes, "GET", Object, "attributes").needs_actions(&["s3:GetObject", "s3:GetObjectAttributes"])
+        .version_actions(&["s3:GetObjectVersion", "s3:GetObjectVersionAttributes"])
+        .accepts_headers(&[P::CustomerKey]),
+    spec(O::GetObjectAcl, "GET", Object, "acl").needs_actions(&["s3:GetObjectAcl"]).version_actions(&["s3:GetObjectVersionAcl"]),
+    spec(O::PutObjectAcl, "PUT", Object, "acl").needs_actions(&["s3:PutObjectAcl"]).version_actions(&["s3:PutObjectVersionAcl"])
+        .max_body_len(64 << 10).accepts_headers(&[P::Acl])
+        .deferred_keys(K::ACL),
+    spec(O::GetObjectRetention, "GET", Object, "retention").needs_actions(GET_RETENTION).version_actions(GET_RETENTION),
+    spec(O::PutObjectRetention, "PUT", Object, "retention").needs_actions(PUT_RETENTION).version_actions(PUT_RETENTION)
+        .max_body_len(16 << 10)
+        .deferred_keys(K::RETENTION),
+    spec(O::GetObjectLegalHold, "GET", Object, "legal-hold").needs_actions(GET_HOLD).version_actions(GET_HOLD),
+    spec(O::PutObjectLegalHold, "PUT", Object, "legal-hold").needs_actions(PUT_HOLD).version_actions(PUT_HOLD)
+        .max_body_len(16 << 10)
+        .deferred_keys(K::LEGAL_HOLD),
+    spec(O::GetObjectTagging, "GET", Object, "tagging").needs_actions(&["s3:GetObjectTagging"])
+        .version_actions(&["s3:GetObjectVersionTagging"]),
+    spec(O::UpdateObjectEncryption, "PUT", Object, "encryption").needs_actions(UPDATE_ENCRYPTION)
+        .version_actions(UPDATE_ENCRYPTION).max_body_len(16 << 10)
+        .deferred_keys(K::ENCRYPTION),
+    spec(O::PutObjectTagging, "PUT", Object, "tagging").needs_actions(&["s3:PutObjectTagging"])
+        .version_actions(&["s3:PutObjectVersionTagging"]).max_body_len(64 << 10)
+        .deferred_keys(K::OBJECT_TAGS),
+    spec(O::DeleteObjectTagging, "DELETE", Object, "tagging").needs_actions(&["s3:DeleteObjectTagging"])
+        .version_actions(&["s3:DeleteObjectVersionTagging"]),
+    spec(O::CopyObject, "PUT", Object, "").selected_by(COPY).needs_actions(PUT_OBJECT)
+        .accepts_headers(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Source])
+        .condition_keys(NEW_OBJECT.union(K::PRECONDITIONS).union(K::COPY_SOURCE).union(K::METADATA_DIRECTIVE)).deferred_keys(K::OBJECT_TAGS),
+    spec(O::RenameObject, "PUT", Object, "renameObject").needs_actions(PUT_OBJECT)
+        .accepts_headers(&[P::ETag, P::Rename])
+        .condition_keys(K::CREATION.union(K::PRECONDITIONS)).deferred_keys(K::ATTRIBUTES),
+    spec(O::PutObject, "PUT", Object, "").needs_actions(PUT_OBJECT).version_actions(PUT_OBJECT)
+        .accepts_headers(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Append])
+        .condition_keys(NEW_OBJECT.union(K::PRECONDITIONS)),
     // The key is a form field.
-    spec(O::PostObject, "POST", Bucket, "").needs(PUT_OBJECT).takes(&[P::Acl, P::Tags, P::Encryption])
-        .uses(NEW_OBJECT.without(K::LOCK)),
-    spec(O::DeleteObject, "DELETE", Object, "").needs(&["s3:DeleteObject"]).of_version(&["s3:DeleteObjectVersion"])
-        .takes(&[P::ETag, P::SizeAndTime])
-        .uses(K::IF_MATCH),
+    spec(O::PostObject, "POST", Bucket, "").needs_actions(PUT_OBJECT).accepts_headers(&[P::Acl, P::Tags, P::Encryption])
+        .condition_keys(NEW_OBJECT.without(K::LOCK)),
+    spec(O::DeleteObject, "DELETE", Object, "").needs_actions(&["s3:DeleteObject"]).version_actions(&["s3:DeleteObjectVersion"])
+        .accepts_headers(&[P::ETag, P::SizeAndTime])
+        .condition_keys(K::IF_MATCH),
 
     spec(O::GetObjectAnnotation, "GET", Object, "annotation").selected_by(OperationSelector::Parameter("annotationName"))
-        .needs(&["s3:GetObjectAnnotation"]).of_version(&["s3:GetObjectVersionAnnotation"]),
-    spec(O::ListObjectAnnotations, "GET", Object, "annotation").needs(&["s3:ListObjectAnnotations"])
-        .of_version(&["s3:ListObjectVersionAnnotations"]),
-    spec(O::PutObjectAnnotation, "PUT", Object, "annotation").requires("annotationName")
-        .needs(&["s3:PutObjectAnnotation"]).of_version(&["s3:PutObjectVersionAnnotation"]).reads(MAX_ANNOTATION_LEN)
-        .takes(&[P::ObjectETag]),
-    spec(O::DeleteObjectAnnotation, "DELETE", Object, "annotation").requires("annotationName")
-        .needs(&["s3:DeleteObjectAnnotation"]).of_version(&["s3:DeleteObjectVersionAnnotation"])
-        .takes(&[P::ObjectETag]),
+        .needs_actions(&["s3:GetObjectAnnotation"]).version_actions(&["s3:GetObjectVersionAnnotation"]),
+    spec(O::ListObjectAnnotations, "GET", Object, "annotation").needs_actions(&["s3:ListObjectAnnotations"])
+        .version_actions(&["s3:ListObjectVersionAnnotations"]),
+    spec(O::PutObjectAnnotation, "PUT", Object, "annotation").requires_param("annotationName")
+        .needs_actions(&["s3:PutObjectAnnotation"]).version_actions(&["s3:PutObjectVersionAnnotation"]).max_body_len(MAX_ANNOTATION_LEN)
+        .accepts_headers(&[P::ObjectETag]),
+    spec(O::DeleteObjectAnnotation, "DELETE", Object, "annotation").requires_param("annotationName")
+        .needs_actions(&["s3:DeleteObjectAnnotation"]).version_actions(&["s3:DeleteObjectVersionAnnotation"])
+        .accepts_headers(&[P::ObjectETag]),
 
-    spec(O::CreateMultipartUpload, "POST", Object, "uploads").needs(PUT_OBJECT)
-        .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption])
-        .uses(NEW_OBJECT.and(K::PRECONDITIONS)),
-    spec(O::UploadPartCopy, "PUT", Object, "uploadId").selected_by(COPY).requires("partNumber").needs(PUT_OBJECT)
-        .takes(&[P::Encryption, P::Source, P::SourceRange])
-        .uses(K::CREATION.and(K::COPY_SOURCE)).defers(K::ATTRIBUTES),
-    spec(O::UploadPart, "PUT", Object, "uploadId").requires("partNumber").needs(PUT_OBJECT)
-        .takes(&[P::OwnersAcl, P::Encryption])
-        .uses(K::CREATION).defers(K::ATTRIBUTES),
-    spec(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs(PUT_OBJECT).reads(MAX_DOCUMENT_LEN)
-        .takes(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize])
-        .uses(K::CREATION.and(K::PRECONDITIONS)).defers(K::ATTRIBUTES),
-    spec(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs(&["s3:AbortMultipartUpload"]),
+    spec(O::CreateMultipartUpload, "POST", Object, "uploads").needs_actions(PUT_OBJECT)
+        .accepts_headers(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption])
+        .condition_keys(NEW_OBJECT.union(K::PRECONDITIONS)),
+    spec(O::UploadPartCopy, "PUT", Object, "uploadId").selected_by(COPY).requires_param("partNumber").needs_actions(PUT_OBJECT)
+        .accepts_headers(&[P::Encryption, P::Source, P::SourceRange])
+        .condition_keys(K::CREATION.union(K::COPY_SOURCE)).deferred_keys(K::ATTRIBUTES),
+    spec(O::UploadPart, "PUT", Object, "uploadId").requires_param("partNumber").needs_actions(PUT_OBJECT)
+        .accepts_headers(&[P::OwnersAcl, P::Encryption])
+        .condition_keys(K::CREATION).deferred_keys(K::ATTRIBUTES),
+    spec(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs_actions(PUT_OBJECT).max_body_len(MAX_DOCUMENT_LEN)
+        .accepts_headers(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize])
+        .condition_keys(K::CREATION.union(K::PRECONDITIONS)).deferred_keys(K::ATTRIBUTES),
+    spec(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs_actions(&["s3:AbortMultipartUpload"]),
     spec(O::GetPart, "GET", Object, "uploadId").selected_by(OperationSelector::Parameter("part")),
-    spec(O::ListParts, "GET", Object, "uploadId").needs(&["s3:ListMultipartUploadParts"])
-        .takes(&[P::CustomerKey]),
+    spec(O::ListParts, "GET", Object, "uploadId").needs_actions(&["s3:ListMultipartUploadParts"])
+        .accepts_headers(&[P::CustomerKey]),
 
     spec(O::GetBucketInventoryConfiguration, "GET", Bucket, "inventory").selected_by(OperationSelector::Parameter("id"))
-        .needs(&["s3:GetInventoryConfiguration"]),
+        .needs_actions(&["s3:GetInventoryConfiguration"]),
     spec(O::ListBucketInventoryConfigurations, "GET", Bucket, "inventory")
-        .needs(&["s3:GetInventoryConfiguration"]),
-    spec(O::PutBucketInventoryConfiguration, "PUT", Bucket, "inventory").requires("id")
-        .needs(&["s3:PutInventoryConfiguration"]).reads(16 << 10),
-    spec(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires("id")
-        .needs(&["s3:PutInventoryConfiguration"]),
+        .needs_actions(&["s3:GetInventoryConfiguration"]),
+    spec(O::PutBucketInventoryConfiguration, "PUT", Bucket, "inventory").requires_param("id")
+        .needs_actions(&["s3:PutInventoryConfiguration"]).max_body_len(16 << 10),
+    spec(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires_param("id")
+        .needs_actions(&["s3:PutInventoryConfiguration"]),
     spec(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(OperationSelector::Parameter("id"))
-        .needs(&["s3:GetMetricsConfiguration"]),
+        .needs_actions(&["s3:GetMetricsConfiguration"]),
     spec(O::ListBucketMetricsConfigurations, "GET", Bucket, "metrics")
-        .needs(&["s3:GetMetricsConfiguration"]),
-    spec(O::PutBucketMetricsConfiguration, "PUT", Bucket, "metrics").requires("id")
-        .needs(&["s3:PutMetricsConfiguration"]).reads(16 << 10),
-    spec(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires("id")
-        .needs(&["s3:PutMetricsConfiguration"]),
+        .needs_actions(&["s3:GetMetricsConfiguration"]),
+    spec(O::PutBucketMetricsConfiguration, "PUT", Bucket, "metrics").requires_param("id")
+        .needs_actions(&["s3:PutMetricsConfiguration"]).max_body_len(16 << 10),
+    spec(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires_param("id")
+        .needs_actions(&["s3:PutMetricsConfiguration"]),
     spec(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(OperationSelector::Parameter("id"))
-        .needs(&["s3:GetAnalyticsConfiguration"]),
+        .needs_actions(&["s3:GetAnalyticsConfiguration"]),
     spec(O::ListBucketAnalyticsConfigurations, "GET", Bucket, "analytics")
-        .needs(&["s3:GetAnalyticsConfiguration"]),
-    spec(O::PutBucketAnalyticsConfiguration, "PUT", Bucket, "analytics").requires("id")
-        .needs(&["s3:PutAnalyticsConfiguration"]).reads(16 << 10),
-    spec(O::DeleteBucketAnalyticsConfiguration, "DELETE", Bucket, "analytics").requires("id")
-        .needs(&["s3:PutAnalyticsConfiguration"]),
+        .needs_actions(&["s3:GetAnalyticsConfiguration"]),
+    spec(O::PutBucketAnalyticsConfiguration, "PUT", Bucket, "analytics").requires_param("id")
+        .needs_actions(&["s3:PutAnalyticsConfiguration"]).max_body_len(16 << 10),
+    spec(O::DeleteBucketAnalyticsConfiguration, "DELETE", Bucket, "analytics").requires_param("id")
+        .needs_actions(&["s3:PutAnalyticsConfiguration"]),
 
     // S3 rejects these too: a restore of an unarchived object, and features that it has closed to new accounts.
-    spec(O::RestoreObject, "POST", Object, "restore").needs(&["s3:RestoreObject"]).of_version(&["s3:RestoreObject"]),
-    spec(O::SelectObjectContent, "POST", Object, "select").needs(GET_OBJECT).takes(&[P::CustomerKey]),
-    spec(O::GetObjectTorrent, "GET", Object, "torrent").needs(GET_OBJECT),
+    spec(O::RestoreObject, "POST", Object, "restore").needs_actions(&["s3:RestoreObject"]).version_actions(&["s3:RestoreObject"]),
+    spec(O::SelectObjectContent, "POST", Object, "select").needs_actions(GET_OBJECT).accepts_headers(&[P::CustomerKey]),
+    spec(O::GetObjectTorrent, "GET", Object, "torrent").needs_actions(GET_OBJECT),
 
     // Configurations that no bucket can have yet.
-    spec(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs(&["s3:PutAccelerateConfiguration"])
-        .reads(16 << 10),
-    spec(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs(&["s3:PutBucketRequestPayment"])
-        .reads(16 << 10),
+    spec(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs_actions(&["s3:PutAccelerateConfiguration"])
+        .max_body_len(16 << 10),
+    spec(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs_actions(&["s3:PutBucketRequestPayment"])
+        .max_body_len(16 << 10),
     spec(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering")
-        .needs(&["s3:PutIntelligentTieringConfiguration"]),
-    spec(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"]),
-    spec(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"]),
+        .needs_actions(&["s3:PutIntelligentTieringConfiguration"]),
+    spec(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs_actions(&["s3:GetAccelerateConfiguration"]),
+    spec(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs_actions(&["s3:GetBucketRequestPayment"]),
     spec(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(OperationSelector::Parameter("id"))
-        .needs(&["s3:GetIntelligentTieringConfiguration"]),
-    spec(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs(&["s3:GetIntelligentTieringConfiguration"]),
+        .needs_actions(&["s3:GetIntelligentTieringConfiguration"]),
+    spec(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs_actions(&["s3:GetIntelligentTieringConfiguration"]),
 
     // Not implemented yet.
     spec(O::GetBucketDefaultStorageClass, "GET", Bucket, "default-storage-class"),

@@ -32,8 +32,12 @@ fn no_row_hides_another() {
 fn implemented_operations_declare_their_actions() {
     for row in OPERATION_TABLE.iter().filter(|row| row.is_implemented()) {
         for version in [RequestedVersion::Current, RequestedVersion::Null] {
-            assert!(!row.actions(&version).is_empty(), "{:?}", row.operation);
-            assert!(row.actions(&version).iter().all(|action| action.starts_with("s3:")), "{:?}", row.operation);
+            assert!(!row.required_actions(&version).is_empty(), "{:?}", row.operation);
+            assert!(
+                row.required_actions(&version).iter().all(|action| action.starts_with("s3:")),
+                "{:?}",
+                row.operation
+            );
         }
         assert!(row.level != ResourceLevel::Service || matches!(row.operation, O::ListBuckets | O::ListenNotification));
     }

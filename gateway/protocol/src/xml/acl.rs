@@ -35,7 +35,7 @@ impl AccessControlPolicy {
         XmlReader::new(document, "AccessControlPolicy")?.parse_with(|reader| {
             let mut owner = None;
             let mut grants = None;
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
                     "Owner" => set_once(&mut owner, read_owner(reader)?)?,
                     "AccessControlList" => set_once(&mut grants, read_grants(reader)?)?,
@@ -50,9 +50,9 @@ impl AccessControlPolicy {
 
 fn read_owner(reader: &mut XmlReader<'_>) -> Result<Option<String>, S3Error> {
     let mut id = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "ID" => set_once(&mut id, reader.read_text()?)?,
+            "ID" => set_once(&mut id, reader.read_text_and_leave()?)?,
             _ => reader.skip_element()?,
         }
     }
@@ -65,7 +65,7 @@ fn read_owner(reader: &mut XmlReader<'_>) -> Result<Option<String>, S3Error> {
 /// Those of [`AccessControlPolicy::parse`], but `MalformedXML` instead of `MalformedACLError`.
 pub fn read_grants(reader: &mut XmlReader<'_>) -> Result<Acl, S3Error> {
     let mut grants = Vec::new();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         if grants.len() == MAX_GRANTS {
             return Err(super::too_many_elements_error("Grant", MAX_GRANTS));
         }
@@ -80,11 +80,11 @@ pub fn read_grants(reader: &mut XmlReader<'_>) -> Result<Acl, S3Error> {
 fn read_grant(reader: &mut XmlReader<'_>) -> Result<(Grantee, AclPermission), S3Error> {
     let mut grantee = None;
     let mut permission = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
             "Grantee" => set_once(&mut grantee, read_grantee(reader)?)?,
             "Permission" => {
-                let name = reader.read_text()?;
+                let name = reader.read_text_and_leave()?;
                 set_once(
                     &mut permission,
                     AclPermission::from_name(trim_xml_whitespace(&name)).ok_or_else(malformed_xml)?,
@@ -99,19 +99,20 @@ fn read_grant(reader: &mut XmlReader<'_>) -> Result<(Grantee, AclPermission), S3
 /// Reads a grantee. Its type is inferred from the child element that identifies it.
 fn read_grantee(reader: &mut XmlReader<'_>) -> Result<Grantee, S3Error> {
     let mut grantee = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
             "ID" => {
-                let id = reader.read_text()?;
+                let id = reader.read_text_and_leave()?;
                 set_once(
                     &mut grantee,
                     trim_xml_whitespace(&id).parse().map(Grantee::User).map_err(|_| invalid_grantee_id_error(&id))?,
                 )?;
             }
             "URI" => {
-                let uri = reader.read_text()?;
-                let unknown =
-                    || S3Error::with(Code::InvalidArgument, "Invalid group uri").detail("ArgumentValue", &uri);
+                let uri = reader.read_text_and_leave()?;
+                let unknown = || {
+                    S3Error::with_message(Code::InvalidArgument, "Invalid group uri").with_detail("ArgumentValue", &uri)
+                };
                 set_once(&mut grantee, Grantee::from_group_uri(trim_xml_whitespace(&uri)).ok_or_else(unknown)?)?;
             }
             "EmailAddress" => return Err(Code::UnresolvableGrantByEmailAddress.into()),
@@ -122,9 +123,9 @@ fn read_grantee(reader: &mut XmlReader<'_>) -> Result<Grantee, S3Error> {
 }
 
 /// Builds the GetBucketAcl or GetObjectAcl response. `name` returns a user's display name.
-pub fn write_acl(owner: UserId, acl: &Acl, name: impl Fn(UserId) -> String) -> XmlDocument {
+pub fn acl_to_xml(owner: UserId, acl: &Acl, name: impl Fn(UserId) -> String) -> XmlDocument {
     let mut document = XmlDocument::new("AccessControlPolicy");
-    document.open("Owner").display("ID", owner).text("DisplayName", &name(owner)).close();
+    document.open("Owner").display_element("ID", owner).text_element("DisplayName", &name(owner)).close();
     write_grants(document.open("AccessControlList"), acl, name);
     document.close();
     document
@@ -137,14 +138,14 @@ pub fn write_grants(document: &mut XmlDocument, acl: &Acl, name: impl Fn(UserId)
         match grantee {
             Grantee::User(user) => {
                 document.open_with_attributes("Grantee", &[XSI_NAMESPACE, ("xsi:type", "CanonicalUser")]);
-                document.display("ID", user).text("DisplayName", &name(*user)).close();
+                document.display_element("ID", user).text_element("DisplayName", &name(*user)).close();
             }
             group => {
                 document.open_with_attributes("Grantee", &[XSI_NAMESPACE, ("xsi:type", "Group")]);
-                document.text("URI", group.uri().unwrap_or_default()).close();
+                document.text_element("URI", group.uri().unwrap_or_default()).close();
             }
         }
-        document.text("Permission", permission.name()).close();
+        document.text_element("Permission", permission.name()).close();
     }
 }
 
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn a_list_that_was_written_is_read() {
         let acl = CannedAcl::PublicReadWrite.to_acl(OWNER, OWNER);
-        let document = write_acl(OWNER, &acl, |_| "A & B".to_owned()).finish();
+        let document = acl_to_xml(OWNER, &acl, |_| "A & B".to_owned()).finish();
         let read = AccessControlPolicy::parse(document.as_bytes()).unwrap();
         assert_eq!(read, AccessControlPolicy { owner: Some(OWNER.to_string()), list: acl });
         assert!(document.contains("<DisplayName>A &amp; B</DisplayName>"));

@@ -11,10 +11,10 @@ use crate::error::S3Error;
 ///
 /// # Errors
 /// `MalformedXML`, or the errors of [`CorsRule::validate`].
-pub fn read_cors(document: &[u8]) -> Result<CorsConfiguration, S3Error> {
+pub fn parse_cors_xml(document: &[u8]) -> Result<CorsConfiguration, S3Error> {
     XmlReader::for_setting(document, "CORSConfiguration")?.parse_with(|reader| {
         let mut rules = Vec::new();
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name != "CORSRule" {
                 return Err(malformed_xml());
             }
@@ -32,8 +32,8 @@ pub fn read_cors(document: &[u8]) -> Result<CorsConfiguration, S3Error> {
 
 fn read_rule(reader: &mut XmlReader<'_>) -> Result<CorsRule, S3Error> {
     let mut rule = CorsRule::default();
-    while let Some(name) = reader.next_child()? {
-        let text = reader.read_text()?;
+    while let Some(name) = reader.enter_next_child()? {
+        let text = reader.read_text_and_leave()?;
         match name.as_str() {
             "ID" => set_once(&mut rule.id, text)?,
             "AllowedOrigin" => rule.origins.push(text),
@@ -50,10 +50,10 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<CorsRule, S3Error> {
 }
 
 /// Builds the GetBucketCors response.
-pub fn write_cors(cors: &CorsConfiguration) -> XmlDocument {
+pub fn cors_to_xml(cors: &CorsConfiguration) -> XmlDocument {
     let mut document = XmlDocument::new("CORSConfiguration");
     for rule in &cors.0 {
-        document.open("CORSRule").text_opt("ID", rule.id.as_deref());
+        document.open("CORSRule").optional_element("ID", rule.id.as_deref());
         let lists = [
             ("AllowedHeader", &rule.headers),
             ("AllowedMethod", &rule.methods),
@@ -62,11 +62,11 @@ pub fn write_cors(cors: &CorsConfiguration) -> XmlDocument {
         ];
         for (name, values) in lists {
             for value in values {
-                document.text(name, value);
+                document.text_element(name, value);
             }
         }
         if let Some(age) = rule.max_age_seconds {
-            document.display("MaxAgeSeconds", age);
+            document.display_element("MaxAgeSeconds", age);
         }
         document.close();
     }
@@ -85,14 +85,14 @@ mod tests {
 
     fn read(rules: &str) -> Result<CorsConfiguration, Code> {
         let document = format!("<CORSConfiguration>{rules}</CORSConfiguration>");
-        read_cors(document.as_bytes()).map_err(|error| error.code)
+        parse_cors_xml(document.as_bytes()).map_err(|error| error.code)
     }
 
     #[test]
     fn rules_that_were_written_are_read() {
         let cors = read(RULE).unwrap();
         assert_eq!((cors.0[0].origins.len(), cors.0[0].max_age_seconds), (2, Some(3000)));
-        assert_eq!(read_cors(write_cors(&cors).finish().as_bytes()).unwrap(), cors);
+        assert_eq!(parse_cors_xml(cors_to_xml(&cors).finish().as_bytes()).unwrap(), cors);
     }
 
     #[test]

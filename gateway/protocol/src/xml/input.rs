@@ -45,13 +45,13 @@ impl DeleteRequest {
         XmlReader::new(document, "Delete")?.parse_with(|reader| {
             let mut request = Self { objects: Vec::new(), quiet: false };
             let mut quiet = None;
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
                     "Object" if request.objects.len() == MAX_DELETE_KEYS => {
                         return Err(too_many_elements_error("Object", MAX_DELETE_KEYS));
                     }
                     "Object" => request.objects.push(ObjectToDelete::read(reader)?),
-                    "Quiet" => set_once(&mut quiet, reader.read_text()?)?,
+                    "Quiet" => set_once(&mut quiet, reader.read_text_and_leave()?)?,
                     _ => reader.skip_element()?,
                 }
             }
@@ -67,13 +67,13 @@ impl ObjectToDelete {
         let mut object = Self::default();
         let mut key = None;
         let mut size = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "Key" => set_once(&mut key, reader.read_text()?)?,
-                "VersionId" => set_once(&mut object.version_id, reader.read_text()?)?,
-                "ETag" => set_once(&mut object.etag, reader.read_text()?)?,
-                "LastModifiedTime" => set_once(&mut object.last_modified, reader.read_text()?)?,
-                "Size" => set_once(&mut size, reader.read_text()?)?,
+                "Key" => set_once(&mut key, reader.read_text_and_leave()?)?,
+                "VersionId" => set_once(&mut object.version_id, reader.read_text_and_leave()?)?,
+                "ETag" => set_once(&mut object.etag, reader.read_text_and_leave()?)?,
+                "LastModifiedTime" => set_once(&mut object.last_modified, reader.read_text_and_leave()?)?,
+                "Size" => set_once(&mut size, reader.read_text_and_leave()?)?,
                 _ => reader.skip_element()?,
             }
         }
@@ -103,7 +103,7 @@ impl CompleteMultipartUpload {
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         XmlReader::new(document, "CompleteMultipartUpload")?.parse_with(|reader| {
             let mut parts = Vec::new();
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
                     "Part" if parts.len() == MAX_PARTS => return Err(too_many_elements_error("Part", MAX_PARTS)),
                     "Part" => parts.push(CompletedPart::read(reader)?),
@@ -121,15 +121,15 @@ impl CompletedPart {
         let mut number = None;
         let mut etag = None;
         let mut checksums = Vec::new();
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "PartNumber" => set_once(&mut number, parse_part_number(&reader.read_text()?)?)?,
-                "ETag" => set_once(&mut etag, unquote_etag(reader.read_text()?))?,
+                "PartNumber" => set_once(&mut number, parse_part_number(&reader.read_text_and_leave()?)?)?,
+                "ETag" => set_once(&mut etag, unquote_etag(reader.read_text_and_leave()?))?,
                 other => match algorithm_from_element(other) {
                     Some(algorithm) if checksums.iter().any(|(known, _)| *known == algorithm) => {
                         return Err(malformed_xml());
                     }
-                    Some(algorithm) => checksums.push((algorithm, reader.read_text()?)),
+                    Some(algorithm) => checksums.push((algorithm, reader.read_text_and_leave()?)),
                     None => reader.skip_element()?,
                 },
             }
@@ -158,9 +158,11 @@ impl CreateBucketConfiguration {
             return Ok(configuration);
         }
         XmlReader::new(document, "CreateBucketConfiguration")?.parse_with(|reader| {
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
-                    "LocationConstraint" => set_once(&mut configuration.location_constraint, reader.read_text()?)?,
+                    "LocationConstraint" => {
+                        set_once(&mut configuration.location_constraint, reader.read_text_and_leave()?)?
+                    }
                     "Tags" => set_once(&mut configuration.tags, read_tags(reader)?)?,
                     // Directory buckets are unsupported, and ignoring these elements would mislead the client.
                     "Location" | "Bucket" => return Err(Code::NotImplemented.into()),
@@ -177,12 +179,12 @@ impl CreateBucketConfiguration {
 pub fn read_public_access_block(document: &[u8]) -> Result<PublicAccessBlock, S3Error> {
     XmlReader::new(document, "PublicAccessBlockConfiguration")?.parse_with(|reader| {
         let mut flags = [None; 4];
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "BlockPublicAcls" => set_once(&mut flags[0], parse_bool(&reader.read_text()?)?)?,
-                "IgnorePublicAcls" => set_once(&mut flags[1], parse_bool(&reader.read_text()?)?)?,
-                "BlockPublicPolicy" => set_once(&mut flags[2], parse_bool(&reader.read_text()?)?)?,
-                "RestrictPublicBuckets" => set_once(&mut flags[3], parse_bool(&reader.read_text()?)?)?,
+                "BlockPublicAcls" => set_once(&mut flags[0], parse_bool(&reader.read_text_and_leave()?)?)?,
+                "IgnorePublicAcls" => set_once(&mut flags[1], parse_bool(&reader.read_text_and_leave()?)?)?,
+                "BlockPublicPolicy" => set_once(&mut flags[2], parse_bool(&reader.read_text_and_leave()?)?)?,
+                "RestrictPublicBuckets" => set_once(&mut flags[3], parse_bool(&reader.read_text_and_leave()?)?)?,
                 // Reject unknown elements: the client would assume that they block something.
                 _ => return Err(malformed_xml()),
             }
@@ -198,13 +200,13 @@ pub fn read_public_access_block(document: &[u8]) -> Result<PublicAccessBlock, S3
 pub fn read_object_ownership(document: &[u8]) -> Result<String, S3Error> {
     XmlReader::new(document, "OwnershipControls")?.parse_with(|reader| {
         let mut ownership = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name != "Rule" {
                 return Err(malformed_xml());
             }
-            while let Some(name) = reader.next_child()? {
+            while let Some(name) = reader.enter_next_child()? {
                 match name.as_str() {
-                    "ObjectOwnership" => set_once(&mut ownership, reader.read_text()?)?,
+                    "ObjectOwnership" => set_once(&mut ownership, reader.read_text_and_leave()?)?,
                     _ => return Err(malformed_xml()),
                 }
             }
@@ -215,14 +217,14 @@ pub fn read_object_ownership(document: &[u8]) -> Result<String, S3Error> {
 }
 
 /// Parses the body of PutBucketVersioning and returns `Status` and `MfaDelete`, unvalidated.
-pub fn read_versioning(document: &[u8]) -> Result<(Option<String>, Option<String>), S3Error> {
+pub fn parse_versioning_xml(document: &[u8]) -> Result<(Option<String>, Option<String>), S3Error> {
     XmlReader::new(document, "VersioningConfiguration")?.parse_with(|reader| {
         let mut status = None;
         let mut mfa_delete = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
-                "Status" => set_once(&mut status, reader.read_text()?)?,
-                "MfaDelete" | "MFADelete" => set_once(&mut mfa_delete, reader.read_text()?)?,
+                "Status" => set_once(&mut status, reader.read_text_and_leave()?)?,
+                "MfaDelete" | "MFADelete" => set_once(&mut mfa_delete, reader.read_text_and_leave()?)?,
                 _ => return Err(malformed_xml()),
             }
         }
@@ -249,9 +251,9 @@ fn parse_bool(text: &str) -> Result<bool, S3Error> {
 fn parse_part_number(text: &str) -> Result<u16, S3Error> {
     let number: i64 = trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())?;
     u16::try_from(number).ok().filter(|number| (1..=MAX_PARTS).contains(&usize::from(*number))).ok_or_else(|| {
-        S3Error::with(Code::InvalidArgument, "PartNumber must be an integer between 1 and 10000, inclusive.")
-            .detail("ArgumentName", "PartNumber")
-            .detail("ArgumentValue", text)
+        S3Error::with_message(Code::InvalidArgument, "PartNumber must be an integer between 1 and 10000, inclusive.")
+            .with_detail("ArgumentName", "PartNumber")
+            .with_detail("ArgumentValue", text)
     })
 }
 

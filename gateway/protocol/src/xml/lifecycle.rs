@@ -37,10 +37,10 @@ struct LifecycleFilter {
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidTag`; `InvalidRequest` for a rule without an action, or a tag filter on
 /// an action that applies to things without tags; `NotImplemented` for transitions to archive classes.
-pub fn read_lifecycle(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
+pub fn parse_lifecycle_xml(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
     XmlReader::for_setting(document, "LifecycleConfiguration")?.parse_with(|reader| {
         let mut rules: Vec<LifecycleRule> = Vec::new();
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name != "Rule" {
                 return Err(malformed_xml());
             }
@@ -67,19 +67,21 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
     let mut noncurrent = None;
     let mut abort = None;
     let mut transitions: Vec<Transition> = Vec::new();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "ID" => set_once(&mut id, reader.read_text()?)?,
-            "Status" => set_once(&mut status, reader.read_text()?)?,
-            "Prefix" => set_once(&mut old_prefix, reader.read_text()?)?,
+            "ID" => set_once(&mut id, reader.read_text_and_leave()?)?,
+            "Status" => set_once(&mut status, reader.read_text_and_leave()?)?,
+            "Prefix" => set_once(&mut old_prefix, reader.read_text_and_leave()?)?,
             "Filter" => set_once(&mut filter, self::read_filter(reader)?)?,
             "Expiration" => set_once(&mut expiration, self::read_expiration(reader)?)?,
             "NoncurrentVersionExpiration" => set_once(&mut noncurrent, self::read_noncurrent_expiration(reader)?)?,
             "AbortIncompleteMultipartUpload" => {
                 let mut days = None;
-                while let Some(name) = reader.next_child()? {
+                while let Some(name) = reader.enter_next_child()? {
                     match name.as_str() {
-                        "DaysAfterInitiation" => set_once(&mut days, self::parse_days(&reader.read_text()?, &name)?)?,
+                        "DaysAfterInitiation" => {
+                            set_once(&mut days, self::parse_days(&reader.read_text_and_leave()?, &name)?)?
+                        }
                         _ => return Err(malformed_xml()),
                     }
                 }
@@ -92,7 +94,7 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
                     |other: &Transition| matches!(other.when, TransitionTime::Noncurrent(_)) != is_for_current;
                 if transitions.iter().any(|other| is_same_kind(other) && other.class == transition.class) {
                     let problem = format!("'StorageClass' must be different for '{name}' actions in same 'Rule'");
-                    return Err(S3Error::with(Code::InvalidRequest, problem));
+                    return Err(S3Error::with_message(Code::InvalidRequest, problem));
                 }
                 transitions.push(transition);
             }
@@ -117,7 +119,7 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
     }
     if expiration.is_none() && noncurrent.is_none() && abort.is_none() && transitions.is_empty() {
         let problem = "At least one action needs to be specified in a rule";
-        return Err(S3Error::with(Code::InvalidRequest, problem));
+        return Err(S3Error::with_message(Code::InvalidRequest, problem));
     }
     let keeps_delete_markers = expiration == Some(None);
     let expiration = expiration.flatten();
@@ -128,7 +130,7 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
         _ => None,
     };
     if let Some(action) = untaggable_action {
-        return Err(S3Error::with(Code::InvalidRequest, format!("{action} cannot be specified with Tags.")));
+        return Err(S3Error::with_message(Code::InvalidRequest, format!("{action} cannot be specified with Tags.")));
     }
     Ok(LifecycleRule {
         id,
@@ -150,15 +152,16 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
 /// Reads a `LifecycleFilter` or its `And` child, and leaves that element.
 fn read_filter(reader: &mut XmlReader<'_>) -> Result<LifecycleFilter, S3Error> {
     let mut filter = LifecycleFilter::default();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "Prefix" => set_once(&mut filter.prefix, reader.read_text()?)?,
-            "ObjectSizeGreaterThan" => set_once(&mut filter.larger_than, parse_size(&reader.read_text()?)?)?,
-            "ObjectSizeLessThan" => set_once(&mut filter.smaller_than, parse_size(&reader.read_text()?)?)?,
+            "Prefix" => set_once(&mut filter.prefix, reader.read_text_and_leave()?)?,
+            "ObjectSizeGreaterThan" => set_once(&mut filter.larger_than, parse_size(&reader.read_text_and_leave()?)?)?,
+            "ObjectSizeLessThan" => set_once(&mut filter.smaller_than, parse_size(&reader.read_text_and_leave()?)?)?,
             "And" if filter != LifecycleFilter::default() => return Err(malformed_xml()),
             "And" => {
-                return read_filter(reader)
-                    .and_then(|filter| if reader.next_child()?.is_none() { Ok(filter) } else { Err(malformed_xml()) });
+                return read_filter(reader).and_then(|filter| {
+                    if reader.enter_next_child()?.is_none() { Ok(filter) } else { Err(malformed_xml()) }
+                });
             }
             "Tag" if filter.tags.len() < MAX_TAGS => filter.tags.push(read_tag(reader)?),
             _ => return Err(malformed_xml()),
@@ -173,8 +176,8 @@ fn read_filter(reader: &mut XmlReader<'_>) -> Result<LifecycleFilter, S3Error> {
 fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3Error> {
     let mut expiration = None;
     let mut keeps_markers = None;
-    while let Some(name) = reader.next_child()? {
-        let text = reader.read_text()?;
+    while let Some(name) = reader.enter_next_child()? {
+        let text = reader.read_text_and_leave()?;
         let parsed = match name.as_str() {
             "Days" => Expiration::Days(parse_days(&text, &name)?),
             "Date" => Expiration::Date(parse_midnight_ms(&text)?),
@@ -196,13 +199,13 @@ fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3E
 fn read_noncurrent_expiration(reader: &mut XmlReader<'_>) -> Result<NoncurrentAge, S3Error> {
     let mut days = None;
     let mut versions_to_keep = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         let slot = match name.as_str() {
             "NoncurrentDays" => &mut days,
             "NewerNoncurrentVersions" => &mut versions_to_keep,
             _ => return Err(malformed_xml()),
         };
-        set_once(slot, self::parse_days(&reader.read_text()?, &name)?)?;
+        set_once(slot, self::parse_days(&reader.read_text_and_leave()?, &name)?)?;
     }
     if days.is_none() && versions_to_keep.is_none() {
         return Err(malformed_xml());
@@ -215,8 +218,8 @@ fn read_transition(reader: &mut XmlReader<'_>, is_for_current: bool) -> Result<T
     let mut when = None;
     let mut versions_to_keep = None;
     let mut class = None;
-    while let Some(name) = reader.next_child()? {
-        let text = reader.read_text()?;
+    while let Some(name) = reader.enter_next_child()? {
+        let text = reader.read_text_and_leave()?;
         // Unlike an expiration, a transition allows 0 days, which means the next midnight.
         let count = || if trim_xml_whitespace(&text) == "0" { Ok(0) } else { parse_days(&text, &name) };
         match (name.as_str(), is_for_current) {
@@ -265,46 +268,46 @@ fn parse_midnight_ms(text: &str) -> Result<u64, S3Error> {
     if at_ms % DAY_MS == 0 { Ok(at_ms) } else { Err(invalid_argument("'Date' must be at midnight GMT")) }
 }
 
-pub fn write_lifecycle(rules: &[LifecycleRule]) -> XmlDocument {
+pub fn lifecycle_to_xml(rules: &[LifecycleRule]) -> XmlDocument {
     let mut document = XmlDocument::new("LifecycleConfiguration");
     for rule in rules {
-        document.open("Rule").text("ID", &rule.id);
+        document.open("Rule").text_element("ID", &rule.id);
         match rule.is_old_style {
-            true => drop(document.text("Prefix", &rule.prefix)),
+            true => drop(document.text_element("Prefix", &rule.prefix)),
             false => write_filter(&mut document, rule),
         }
-        document.text("Status", if rule.enabled { "Enabled" } else { "Disabled" });
+        document.text_element("Status", if rule.enabled { "Enabled" } else { "Disabled" });
         if let Some(expiration) = rule.expiration {
             document.open("Expiration");
             match expiration {
-                Expiration::Days(days) => document.display("Days", days),
-                Expiration::Date(date) => document.text("Date", &format_iso_8601(date)),
-                Expiration::DeleteMarkers => document.text("ExpiredObjectDeleteMarker", "true"),
+                Expiration::Days(days) => document.display_element("Days", days),
+                Expiration::Date(date) => document.text_element("Date", &format_iso_8601(date)),
+                Expiration::DeleteMarkers => document.text_element("ExpiredObjectDeleteMarker", "true"),
             };
             document.close();
         } else if rule.keeps_delete_markers {
-            document.open("Expiration").text("ExpiredObjectDeleteMarker", "false").close();
+            document.open("Expiration").text_element("ExpiredObjectDeleteMarker", "false").close();
         }
         for Transition { when, class } in &rule.transitions {
             match *when {
-                TransitionTime::Days(days) => document.open("Transition").display("Days", days),
-                TransitionTime::Date(date) => document.open("Transition").text("Date", &format_iso_8601(date)),
+                TransitionTime::Days(days) => document.open("Transition").display_element("Days", days),
+                TransitionTime::Date(date) => document.open("Transition").text_element("Date", &format_iso_8601(date)),
                 TransitionTime::Noncurrent(noncurrent) => {
                     write_noncurrent(document.open("NoncurrentVersionTransition"), noncurrent)
                 }
             };
-            document.text("StorageClass", class).close();
+            document.text_element("StorageClass", class).close();
         }
         if let Some(noncurrent) = rule.noncurrent {
             document.open("NoncurrentVersionExpiration");
             match noncurrent.days {
-                0 => document.display("NewerNoncurrentVersions", noncurrent.kept),
+                0 => document.display_element("NewerNoncurrentVersions", noncurrent.kept),
                 _ => write_noncurrent(&mut document, noncurrent),
             };
             document.close();
         }
         if let Some(days) = rule.abort_after_days {
-            document.open("AbortIncompleteMultipartUpload").display("DaysAfterInitiation", days).close();
+            document.open("AbortIncompleteMultipartUpload").display_element("DaysAfterInitiation", days).close();
         }
         document.close();
     }
@@ -312,9 +315,9 @@ pub fn write_lifecycle(rules: &[LifecycleRule]) -> XmlDocument {
 }
 
 fn write_noncurrent(document: &mut XmlDocument, NoncurrentAge { days, kept }: NoncurrentAge) -> &mut XmlDocument {
-    document.display("NoncurrentDays", days);
+    document.display_element("NoncurrentDays", days);
     if kept > 0 {
-        document.display("NewerNoncurrentVersions", kept);
+        document.display_element("NewerNoncurrentVersions", kept);
     }
     document
 }
@@ -329,13 +332,13 @@ fn write_filter(document: &mut XmlDocument, rule: &LifecycleRule) {
         document.open("And");
     }
     if condition_count == 0 || !rule.prefix.is_empty() {
-        document.text("Prefix", &rule.prefix);
+        document.text_element("Prefix", &rule.prefix);
     }
     for (name, size) in sizes {
-        document.display(name, size);
+        document.display_element(name, size);
     }
     for (key, value) in &rule.tags {
-        document.open("Tag").text("Key", key).text("Value", value).close();
+        document.open("Tag").text_element("Key", key).text_element("Value", value).close();
     }
     if needs_and {
         document.close();
@@ -350,7 +353,7 @@ mod tests {
 
     fn read(rule: &str) -> Result<LifecycleRule, Code> {
         let document = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
-        read_lifecycle(document.as_bytes()).map(|mut rules| rules.remove(0)).map_err(|error| error.code)
+        parse_lifecycle_xml(document.as_bytes()).map(|mut rules| rules.remove(0)).map_err(|error| error.code)
     }
 
     const TAG: &str = "<Tag><Key>k</Key><Value>v</Value></Tag>";
@@ -378,7 +381,7 @@ mod tests {
             format!("{HEAD}<AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation></AbortIncompleteMultipartUpload>"),
         ] {
             let read_once = read(&rule).unwrap();
-            let written = write_lifecycle(std::slice::from_ref(&read_once)).finish();
+            let written = lifecycle_to_xml(std::slice::from_ref(&read_once)).finish();
             let rewritten = written.split_once("<Rule>").unwrap().1.split_once("</Rule>").unwrap().0;
             assert_eq!(read(rewritten).unwrap(), read_once, "{rule}");
         }
@@ -441,6 +444,6 @@ mod tests {
         }
         let twice = format!("<Rule>{}</Rule>", days("1")).repeat(2);
         let document = format!("<LifecycleConfiguration>{twice}</LifecycleConfiguration>");
-        assert_eq!(read_lifecycle(document.as_bytes()).unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(parse_lifecycle_xml(document.as_bytes()).unwrap_err().code, Code::InvalidArgument);
     }
 }

@@ -42,10 +42,10 @@ const READ_EVENTS: [&str; 3] = ["s3:ObjectAccessed:*", "s3:ObjectAccessed:Get", 
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, or `NotImplemented` for EventBridge and unsupported events.
-pub fn read_notification(document: &[u8]) -> Result<Vec<NotificationRule>, S3Error> {
+pub fn parse_notification_xml(document: &[u8]) -> Result<Vec<NotificationRule>, S3Error> {
     XmlReader::for_setting(document, "NotificationConfiguration")?.parse_with(|reader| {
         let mut rules: Vec<NotificationRule> = Vec::new();
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name == "EventBridgeConfiguration" {
                 return Err(not_implemented("events for Amazon EventBridge"));
             }
@@ -75,18 +75,18 @@ fn read_rule(reader: &mut XmlReader<'_>, element: &str, target: &str) -> Result<
     let mut arn = None;
     let mut filters = None;
     let mut events = Vec::<String>::new();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "Id" => set_once(&mut id, reader.read_text()?)?,
+            "Id" => set_once(&mut id, reader.read_text_and_leave()?)?,
             "Event" => {
-                let event = trim_xml_whitespace(&reader.read_text()?).to_owned();
+                let event = trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned();
                 let event = if READ_EVENTS.contains(&event.as_str()) { event } else { validate_event_name(&event)? };
                 if !events.contains(&event) {
                     events.push(event);
                 }
             }
             "Filter" => set_once(&mut filters, read_filter(reader)?)?,
-            _ if name == target => set_once(&mut arn, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
+            _ if name == target => set_once(&mut arn, trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned())?,
             _ => return Err(malformed_xml()),
         }
     }
@@ -127,12 +127,12 @@ pub fn validate_event_name(name: &str) -> Result<String, S3Error> {
 /// Reads a `Filter` and its `S3Key`, and leaves both elements.
 fn read_filter(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Error> {
     let mut filters: Option<Vec<(String, String)>> = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         if name != "S3Key" || filters.is_some() {
             return Err(malformed_xml());
         }
         let filter_rules = filters.insert(Vec::new());
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name != "FilterRule" {
                 return Err(malformed_xml());
             }
@@ -158,30 +158,30 @@ fn read_filter(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Er
 fn read_filter_rule(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
     let mut name = None;
     let mut value = None;
-    while let Some(child) = reader.next_child()? {
+    while let Some(child) = reader.enter_next_child()? {
         match child.as_str() {
-            "Name" => set_once(&mut name, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
-            "Value" => set_once(&mut value, reader.read_text()?)?,
+            "Name" => set_once(&mut name, trim_xml_whitespace(&reader.read_text_and_leave()?).to_owned())?,
+            "Value" => set_once(&mut value, reader.read_text_and_leave()?)?,
             _ => return Err(malformed_xml()),
         }
     }
     name.zip(value).ok_or_else(malformed_xml)
 }
 
-pub fn write_notification(rules: &[NotificationRule]) -> XmlDocument {
+pub fn notification_to_xml(rules: &[NotificationRule]) -> XmlDocument {
     let mut document = XmlDocument::new("NotificationConfiguration");
     for rule in rules {
         let Some((element, target)) = TARGET_ELEMENTS.into_iter().find(|(element, _)| *element == rule.element) else {
             continue;
         };
-        document.open(element).text("Id", &rule.id).text(target, &rule.arn);
+        document.open(element).text_element("Id", &rule.id).text_element(target, &rule.arn);
         for event in &rule.events {
-            document.text("Event", event);
+            document.text_element("Event", event);
         }
         if !rule.filters.is_empty() {
             document.open("Filter").open("S3Key");
             for (name, value) in &rule.filters {
-                document.open("FilterRule").text("Name", name).text("Value", value).close();
+                document.open("FilterRule").text_element("Name", name).text_element("Value", value).close();
             }
             document.close().close();
         }
@@ -203,7 +203,7 @@ mod tests {
         let rules: String =
             rules.iter().map(|rule| format!("<QueueConfiguration>{rule}</QueueConfiguration>")).collect();
         let document = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
-        read_notification(document.as_bytes()).map_err(|error| error.code)
+        parse_notification_xml(document.as_bytes()).map_err(|error| error.code)
     }
 
     fn filter_xml(rules: &[(&str, &str)]) -> String {
@@ -218,12 +218,12 @@ mod tests {
         let filter = filter_xml(&[("Prefix", "a &amp; b/"), ("suffix", ".jpg")]);
         let rules = read(&[format!("{HEAD}{CREATED}<Event>s3:ObjectTagging:Put</Event>{filter}")]).unwrap();
         assert_eq!((rules[0].arn.as_str(), rules[0].filters[0].1.as_str()), ("arn", "a & b/"));
-        assert_eq!(read_notification(write_notification(&rules).finish().as_bytes()).unwrap(), rules);
+        assert_eq!(parse_notification_xml(notification_to_xml(&rules).finish().as_bytes()).unwrap(), rules);
         let others = "<NotificationConfiguration><TopicConfiguration><Topic>t</Topic><Event>s3:ObjectAcl:Put</Event>\
                       </TopicConfiguration><CloudFunctionConfiguration><CloudFunction>f</CloudFunction>\
                       <Event>s3:LifecycleExpiration:*</Event></CloudFunctionConfiguration></NotificationConfiguration>";
-        let rules = read_notification(others.as_bytes()).unwrap();
-        assert_eq!(read_notification(write_notification(&rules).finish().as_bytes()).unwrap(), rules);
+        let rules = parse_notification_xml(others.as_bytes()).unwrap();
+        assert_eq!(parse_notification_xml(notification_to_xml(&rules).finish().as_bytes()).unwrap(), rules);
         assert!(!rules[0].id.is_empty() && read(&[]).unwrap().is_empty());
     }
 
@@ -248,7 +248,7 @@ mod tests {
             assert_eq!(read(std::slice::from_ref(&rule)), Err(code), "{rule}");
         }
         let bridge = b"<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>";
-        assert_eq!(read_notification(bridge).unwrap_err().code, Code::NotImplemented);
+        assert_eq!(parse_notification_xml(bridge).unwrap_err().code, Code::NotImplemented);
     }
 
     #[test]

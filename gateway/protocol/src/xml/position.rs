@@ -59,7 +59,7 @@ impl fmt::Display for ElementPath {
 
 /// Returns `MalformedXML` with S3's message, followed by `problem`.
 pub fn malformed_because(problem: impl fmt::Display) -> S3Error {
-    S3Error::with(Code::MalformedXML, format!("{}: {problem}", Code::MalformedXML.message()))
+    S3Error::with_message(Code::MalformedXML, format!("{}: {problem}", Code::MalformedXML.message()))
 }
 
 /// Returns `MalformedXML` that names the element at `path` as invalid.

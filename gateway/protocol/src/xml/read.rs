@@ -34,8 +34,8 @@ pub fn check_depth(document: &[u8], max_depth: usize) -> Result<(), S3Error> {
     let Ok((mut reader, _)) = XmlReader::enter_root(document) else { return Ok(()) };
     while reader.depth <= max_depth {
         match reader.next_event() {
-            Ok(Event::Start(_)) => reader.enter()?,
-            Ok(Event::End(_)) => reader.leave()?,
+            Ok(Event::Start(_)) => reader.increase_depth()?,
+            Ok(Event::End(_)) => reader.decrease_depth()?,
             Ok(Event::Eof) | Err(_) => return Ok(()),
             Ok(_) => {}
         }
@@ -44,10 +44,13 @@ pub fn check_depth(document: &[u8], max_depth: usize) -> Result<(), S3Error> {
 }
 
 fn too_deep_error(max_depth: usize) -> S3Error {
-    S3Error::with(Code::MalformedXML, format!("The XML you provided is nested more than {max_depth} elements deep."))
+    S3Error::with_message(
+        Code::MalformedXML,
+        format!("The XML you provided is nested more than {max_depth} elements deep."),
+    )
 }
 
-/// Reads a document element by element. After `next_child` enters an element, the caller reads the element's children,
+/// Reads a document element by element. After `enter_next_child` enters an element, the caller reads the element's children,
 /// reads its text, or skips it.
 pub struct XmlReader<'a> {
     parser: quick_xml::Reader<&'a [u8]>,
@@ -102,23 +105,23 @@ impl<'a> XmlReader<'a> {
             is_setting: false,
             position: ElementPath::default(),
         };
-        let name = reader.next_child().and_then(|name| name.ok_or_else(malformed_xml));
+        let name = reader.enter_next_child().and_then(|name| name.ok_or_else(malformed_xml));
         let name = name.map_err(|error| reader.position.annotate_error(error))?;
         Ok((reader, name))
     }
 
     /// Enters the next child of the current element and returns its name. At the end of the current element, leaves it
     /// and returns `None`. Text between elements must be white space.
-    pub fn next_child(&mut self) -> Result<Option<String>, S3Error> {
+    pub fn enter_next_child(&mut self) -> Result<Option<String>, S3Error> {
         loop {
             match self.next_event()? {
                 Event::Start(start) => {
                     let name = start.local_name().as_ref().to_owned();
-                    self.enter()?;
+                    self.increase_depth()?;
                     return Ok(Some(name));
                 }
                 Event::End(_) => {
-                    self.leave()?;
+                    self.decrease_depth()?;
                     return Ok(None);
                 }
                 Event::Text(text) if trim_xml_whitespace(&text).is_empty() => {}
@@ -133,7 +136,7 @@ impl<'a> XmlReader<'a> {
     }
 
     /// Returns the text of the current element and leaves it. The element must have no children. White space is kept.
-    pub fn read_text(&mut self) -> Result<String, S3Error> {
+    pub fn read_text_and_leave(&mut self) -> Result<String, S3Error> {
         let mut out = String::new();
         loop {
             match self.next_event()? {
@@ -142,7 +145,7 @@ impl<'a> XmlReader<'a> {
                 Event::GeneralRef(reference) => out.push(resolve_character(&reference)?),
                 Event::Comment(_) | Event::PI(_) => {}
                 Event::End(_) if !self.is_setting || super::is_xml_representable(&out) => {
-                    self.leave()?;
+                    self.decrease_depth()?;
                     return Ok(out);
                 }
                 _ => return Err(malformed_xml()),
@@ -155,8 +158,8 @@ impl<'a> XmlReader<'a> {
         let parent_depth = self.depth.saturating_sub(1);
         while self.depth > parent_depth {
             match self.next_event()? {
-                Event::Start(_) => self.enter()?,
-                Event::End(_) => self.leave()?,
+                Event::Start(_) => self.increase_depth()?,
+                Event::End(_) => self.decrease_depth()?,
                 Event::DocType(_) | Event::Eof => return Err(malformed_xml()),
                 Event::GeneralRef(reference) => {
                     resolve_character(&reference)?;
@@ -212,12 +215,12 @@ impl<'a> XmlReader<'a> {
         Ok(event)
     }
 
-    pub(super) fn enter(&mut self) -> Result<(), S3Error> {
+    pub(super) fn increase_depth(&mut self) -> Result<(), S3Error> {
         self.depth += 1;
         if self.depth > MAX_DEPTH { Err(too_deep_error(MAX_DEPTH)) } else { Ok(()) }
     }
 
-    pub(super) fn leave(&mut self) -> Result<(), S3Error> {
+    pub(super) fn decrease_depth(&mut self) -> Result<(), S3Error> {
         self.depth = self.depth.checked_sub(1).ok_or_else(malformed_xml)?;
         Ok(())
     }
@@ -251,8 +254,8 @@ mod tests {
     fn child_texts(document: &str) -> Result<Vec<(String, String)>, S3Error> {
         let mut reader = XmlReader::new(document.as_bytes(), "R")?;
         let mut out = Vec::new();
-        while let Some(name) = reader.next_child()? {
-            out.push((name, reader.read_text()?));
+        while let Some(name) = reader.enter_next_child()? {
+            out.push((name, reader.read_text_and_leave()?));
         }
         reader.finish()?;
         Ok(out)
@@ -274,7 +277,7 @@ mod tests {
         fn written_text_round_trips(text in "\\PC*|[\t\n\r\u{20}-\u{7f}]*") {
             proptest::prop_assume!(is_xml_representable(&text));
             let mut document = crate::xml::XmlDocument::without_namespace("R");
-            document.text("A", &text).encoded_text("B", &text, crate::xml::KeyEncoding::Plain);
+            document.text_element("A", &text).encoded_element("B", &text, crate::xml::KeyEncoding::Plain);
             let children = child_texts(&document.finish()).unwrap();
             proptest::prop_assert_eq!(children, [("A".to_owned(), text.clone()), ("B".to_owned(), text)]);
         }
@@ -349,8 +352,8 @@ mod tests {
         let skipped = |content: &str| {
             let document = format!("<R><A>{content}</A></R>");
             let mut reader = XmlReader::new(document.as_bytes(), "R").unwrap();
-            reader.next_child().unwrap();
-            reader.skip_element().and_then(|()| reader.next_child()).and_then(|_| reader.finish())
+            reader.enter_next_child().unwrap();
+            reader.skip_element().and_then(|()| reader.enter_next_child()).and_then(|_| reader.finish())
         };
         for content in ["", "text", "<B x='1'>t<!-- c --><?p i?>&lt;</B>", "<![CDATA[]]]]><![CDATA[>]]>"] {
             assert!(skipped(content).is_ok(), "{content}");
@@ -376,7 +379,8 @@ mod tests {
 
     #[test]
     fn a_setting_rejects_text_that_cannot_round_trip() {
-        let text = |document: &str| XmlReader::for_setting(document.as_bytes(), "R").unwrap().read_text().ok();
+        let text =
+            |document: &str| XmlReader::for_setting(document.as_bytes(), "R").unwrap().read_text_and_leave().ok();
         assert_eq!((text("<R>a&#x1;</R>"), text("<R>a&#10;</R>")), (None, Some("a\n".to_owned())));
     }
 
@@ -421,7 +425,7 @@ mod tests {
         assert!(is_malformed("<!DOCTYPE R [<!ENTITY a \"aaaa\">]><R><A>&a;</A></R>"));
         assert!(is_malformed("<R><!DOCTYPE R><A/></R>"));
         let mut reader = XmlReader::new(b"<R><A>&a;</A></R>", "R").unwrap();
-        assert_eq!(reader.next_child().unwrap().as_deref(), Some("A"));
+        assert_eq!(reader.enter_next_child().unwrap().as_deref(), Some("A"));
         assert!(reader.skip_element().is_err());
     }
 
@@ -429,18 +433,18 @@ mod tests {
     fn depth_is_bounded() {
         let document = format!("<R>{}{}</R>", "<A>".repeat(100), "</A>".repeat(100));
         let mut reader = XmlReader::new(document.as_bytes(), "R").unwrap();
-        reader.next_child().unwrap();
+        reader.enter_next_child().unwrap();
         assert!(reader.skip_element().is_err());
     }
 
     #[test]
     fn skipping_leaves_one_element_only() {
         let mut reader = XmlReader::new(b"<R><A><B>b<C/></B></A><D>d</D></R>", "R").unwrap();
-        assert_eq!(reader.next_child().unwrap().as_deref(), Some("A"));
+        assert_eq!(reader.enter_next_child().unwrap().as_deref(), Some("A"));
         reader.skip_element().unwrap();
-        assert_eq!(reader.next_child().unwrap().as_deref(), Some("D"));
-        assert_eq!(reader.read_text().unwrap(), "d");
-        assert_eq!(reader.next_child().unwrap(), None);
+        assert_eq!(reader.enter_next_child().unwrap().as_deref(), Some("D"));
+        assert_eq!(reader.read_text_and_leave().unwrap(), "d");
+        assert_eq!(reader.enter_next_child().unwrap(), None);
         reader.finish().unwrap();
     }
 }

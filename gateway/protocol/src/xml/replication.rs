@@ -92,7 +92,7 @@ const SCHEMA: XmlSchema = XmlSchema("ReplicationConfiguration", Once, Children(&
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`, or `NotImplemented` for an unsupported element.
-pub fn read_replication(document: &[u8], usable_targets: &[&str]) -> Result<ReplicationConfig, S3Error> {
+pub fn parse_replication_xml(document: &[u8], usable_targets: &[&str]) -> Result<ReplicationConfig, S3Error> {
     let root = SCHEMA.parse(document)?;
     match root.children_named("Rule").count() {
         0 => return Err(malformed_because("ReplicationConfiguration/Rule is missing")),
@@ -150,7 +150,7 @@ fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRu
         (is_child_enabled(destination_xml, "ReplicationTime") == Some(true), "ReplicationTime"),
     ];
     if let Some((_, name)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
-        return Err(S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")));
+        return Err(S3Error::with_message(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")));
     }
     let (destination_form, destination) = read_destination(destination_xml, usable_targets)?;
     let existing_objects = is_child_enabled(rule, "ExistingObjectReplication");
@@ -297,13 +297,13 @@ fn check_rules_compatible(one: &ReplicationRule, other: &ReplicationRule) -> Res
 }
 
 fn invalid_request(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::InvalidRequest, problem.into())
+    S3Error::with_message(Code::InvalidRequest, problem.into())
 }
 
 /// Writes a configuration in the form in which it was put.
-pub fn write_replication(configuration: &ReplicationConfig) -> XmlDocument {
+pub fn replication_to_xml(configuration: &ReplicationConfig) -> XmlDocument {
     let mut document = XmlDocument::new("ReplicationConfiguration");
-    document.text("Role", &configuration.role);
+    document.text_element("Role", &configuration.role);
     for rule in &configuration.rules {
         write_rule(document.open("Rule"), rule);
         document.close();
@@ -314,15 +314,15 @@ pub fn write_replication(configuration: &ReplicationConfig) -> XmlDocument {
 fn write_rule(document: &mut XmlDocument, rule: &ReplicationRule) {
     let form = rule.form;
     let extra = |path| rule.extras.iter().find(|(extra_path, _)| extra_path == path).map(|(_, text)| text.as_str());
-    document.text("ID", &rule.id);
+    document.text_element("ID", &rule.id);
     if form.filter == FilterSyntax::Legacy {
-        document.text("Prefix", &rule.prefix);
+        document.text_element("Prefix", &rule.prefix);
     } else {
-        write_filter(document.display("Priority", rule.priority).open("Filter"), rule);
+        write_filter(document.display_element("Priority", rule.priority).open("Filter"), rule);
         document.close();
     }
-    document.static_text("Status", status_name(rule.enabled && !rule.paused));
-    document.text_opt("CairnPaused", rule.paused.then_some("true"));
+    document.unescaped_element("Status", status_name(rule.enabled && !rule.paused));
+    document.optional_element("CairnPaused", rule.paused.then_some("true"));
     if form.kms_objects || form.replica_modifications {
         document.open("SourceSelectionCriteria");
         write_status_element(
@@ -341,10 +341,13 @@ fn write_rule(document: &mut XmlDocument, rule: &ReplicationRule) {
         DestinationSyntax::Account | DestinationSyntax::Implied => format!("{S3_ARN_PREFIX}{bucket}"),
     };
     let account = (form.destination == DestinationSyntax::Account).then_some(target.as_str());
-    document.open("Destination").text("Bucket", &arn).text_opt("Account", account.or(extra(ACCOUNT_ID)));
-    document.text_opt("StorageClass", rule.storage_class.as_deref());
+    document
+        .open("Destination")
+        .text_element("Bucket", &arn)
+        .optional_element("Account", account.or(extra(ACCOUNT_ID)));
+    document.optional_element("StorageClass", rule.storage_class.as_deref());
     if let Some(owner) = extra(OWNER) {
-        document.open("AccessControlTranslation").text("Owner", owner).close();
+        document.open("AccessControlTranslation").text_element("Owner", owner).close();
     }
     let metrics = extra(METRICS_STATUS).or(form.metrics.then_some("Disabled"));
     for (name, status, limit, minutes) in [
@@ -352,9 +355,9 @@ fn write_rule(document: &mut XmlDocument, rule: &ReplicationRule) {
         ("Metrics", metrics, "EventThreshold", extra(METRICS_MINUTES)),
     ] {
         let Some(status) = status else { continue };
-        document.open(name).text("Status", status);
+        document.open(name).text_element("Status", status);
         if let Some(minutes) = minutes {
-            document.open(limit).text("Minutes", minutes).close();
+            document.open(limit).text_element("Minutes", minutes).close();
         }
         document.close();
     }
@@ -372,10 +375,10 @@ fn write_filter(document: &mut XmlDocument, rule: &ReplicationRule) {
         document.open("And");
     }
     if rule.form.filter == FilterSyntax::Prefix || !rule.prefix.is_empty() {
-        document.text("Prefix", &rule.prefix);
+        document.text_element("Prefix", &rule.prefix);
     }
     for (key, value) in &rule.tags {
-        document.open("Tag").text("Key", key).text("Value", value).close();
+        document.open("Tag").text_element("Key", key).text_element("Value", value).close();
     }
     if is_and {
         document.close();
@@ -384,7 +387,7 @@ fn write_filter(document: &mut XmlDocument, rule: &ReplicationRule) {
 
 fn write_status_element(document: &mut XmlDocument, name: &'static str, is_enabled: Option<bool>) {
     if let Some(is_enabled) = is_enabled {
-        document.open(name).static_text("Status", status_name(is_enabled)).close();
+        document.open(name).unescaped_element("Status", status_name(is_enabled)).close();
     }
 }
 
@@ -408,7 +411,7 @@ mod tests {
     fn read(rules: &[String], usable_targets: &[&str]) -> Result<ReplicationConfig, Code> {
         let rules: String = rules.iter().map(|rule| expand(rule)).collect();
         let document = format!("<ReplicationConfiguration><Role>r</Role>{rules}</ReplicationConfiguration>");
-        read_replication(document.as_bytes(), usable_targets).map_err(|error| error.code)
+        parse_replication_xml(document.as_bytes(), usable_targets).map_err(|error| error.code)
     }
 
     fn rule_to_bucket(bucket: &str, rest: &str) -> String {
@@ -439,7 +442,7 @@ mod tests {
                  <Metrics>OFF</Metrics></Destination>",
             ),
         ] {
-            let written = write_replication(&read(std::slice::from_ref(&rule), &["t"]).unwrap()).finish();
+            let written = replication_to_xml(&read(std::slice::from_ref(&rule), &["t"]).unwrap()).finish();
             assert!(written.contains(&expand(&rule)), "{written}");
         }
     }
@@ -475,7 +478,7 @@ mod tests {
         assert!(rules.is_approved(source, approved) && !rules.is_approved(source, other));
         assert!(!rules.is_approved((BucketId(2), source.1), approved));
         assert!(!rules.is_approved((source.0, UserId([2; 16])), approved));
-        assert_eq!(write_replication(&rules).finish(), write_replication(&plain).finish());
+        assert_eq!(replication_to_xml(&rules).finish(), replication_to_xml(&plain).finish());
     }
 
     #[test]

@@ -16,14 +16,14 @@ const MAX_PARSED_TAGS: usize = 1_000;
 ///
 /// # Errors
 /// `MalformedXML`, or the errors of [`TagSet::new`].
-pub fn read_tagging(document: &[u8], resource: TaggedResource) -> Result<TagSet, S3Error> {
+pub fn parse_tagging_xml(document: &[u8], resource: TaggedResource) -> Result<TagSet, S3Error> {
     read_tag_list(XmlReader::new(document, "Tagging")?, "TagSet", resource)
 }
 
 /// Parses the body of TagResource.
 ///
 /// # Errors
-/// As [`read_tagging`].
+/// As [`parse_tagging_xml`].
 pub fn read_resource_tags(document: &[u8]) -> Result<TagSet, S3Error> {
     read_tag_list(XmlReader::new(document, "TagResourceRequest")?, "Tags", TaggedResource::Bucket)
 }
@@ -31,7 +31,7 @@ pub fn read_resource_tags(document: &[u8]) -> Result<TagSet, S3Error> {
 fn read_tag_list(reader: XmlReader<'_>, list_element: &str, resource: TaggedResource) -> Result<TagSet, S3Error> {
     reader.parse_with(|reader| {
         let mut set = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             if name != list_element {
                 return Err(malformed_xml());
             }
@@ -44,7 +44,7 @@ fn read_tag_list(reader: XmlReader<'_>, list_element: &str, resource: TaggedReso
 
 pub(super) fn read_tags(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Error> {
     let mut pairs = Vec::new();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         if name != "Tag" || pairs.len() == MAX_PARSED_TAGS {
             return Err(malformed_xml());
         }
@@ -56,10 +56,10 @@ pub(super) fn read_tags(reader: &mut XmlReader<'_>) -> Result<Vec<(String, Strin
 pub(super) fn read_tag(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
     let mut key = None;
     let mut value = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "Key" => set_once(&mut key, reader.read_text()?)?,
-            "Value" => set_once(&mut value, reader.read_text()?)?,
+            "Key" => set_once(&mut key, reader.read_text_and_leave()?)?,
+            "Value" => set_once(&mut value, reader.read_text_and_leave()?)?,
             _ => return Err(malformed_xml()),
         }
     }
@@ -67,7 +67,7 @@ pub(super) fn read_tag(reader: &mut XmlReader<'_>) -> Result<(String, String), S
 }
 
 /// Builds the GetObjectTagging or GetBucketTagging response.
-pub fn write_tagging(tags: &TagSet) -> XmlDocument {
+pub fn tagging_to_xml(tags: &TagSet) -> XmlDocument {
     write_tag_list(XmlDocument::new("Tagging"), "TagSet", tags)
 }
 
@@ -79,7 +79,7 @@ pub fn write_resource_tags(tags: &TagSet) -> XmlDocument {
 fn write_tag_list(mut document: XmlDocument, list_element: &'static str, tags: &TagSet) -> XmlDocument {
     document.open(list_element);
     for (key, value) in tags.iter() {
-        document.open("Tag").text("Key", key).text("Value", value).close();
+        document.open("Tag").text_element("Key", key).text_element("Value", value).close();
     }
     document.close();
     document
@@ -93,15 +93,15 @@ mod tests {
 
     fn read(tags: &str) -> Result<TagSet, Code> {
         let document = format!("<Tagging><TagSet>{tags}</TagSet></Tagging>");
-        read_tagging(document.as_bytes(), TaggedResource::Object).map_err(|error| error.code)
+        parse_tagging_xml(document.as_bytes(), TaggedResource::Object).map_err(|error| error.code)
     }
 
     #[test]
     fn tags_that_were_written_are_read() {
         let tags = read("<Tag><Key>b</Key><Value>x y</Value></Tag><Tag><Key>a</Key><Value/></Tag>").unwrap();
         assert_eq!(tags.iter().collect::<Vec<_>>(), [("a", ""), ("b", "x y")]);
-        let document = write_tagging(&tags).finish();
-        assert_eq!(read_tagging(document.as_bytes(), TaggedResource::Object).unwrap(), tags);
+        let document = tagging_to_xml(&tags).finish();
+        assert_eq!(parse_tagging_xml(document.as_bytes(), TaggedResource::Object).unwrap(), tags);
         assert!(read("").unwrap().is_empty());
     }
 
@@ -112,6 +112,6 @@ mod tests {
         }
         let twice = "<Tag><Key>a</Key><Value/></Tag>".repeat(2);
         assert_eq!(read(&twice), Err(Code::InvalidTag));
-        assert!(read_tagging(b"<Tagging/>", TaggedResource::Bucket).is_err());
+        assert!(parse_tagging_xml(b"<Tagging/>", TaggedResource::Bucket).is_err());
     }
 }

@@ -52,7 +52,7 @@ fn read_element(reader: &mut XmlReader<'_>, name: String) -> Result<XmlElement, 
         match reader.next_event()? {
             Event::Start(start) => {
                 let name = start.local_name().as_ref().to_owned();
-                reader.enter()?;
+                reader.increase_depth()?;
                 element.children.push(self::read_element(reader, name)?);
             }
             Event::Text(text) => element.text.push_str(&text.xml10_content()),
@@ -60,7 +60,7 @@ fn read_element(reader: &mut XmlReader<'_>, name: String) -> Result<XmlElement, 
             Event::Comment(_) | Event::PI(_) => {}
             Event::GeneralRef(reference) => element.text.push(resolve_character(&reference)?),
             Event::End(_) => {
-                reader.leave()?;
+                reader.decrease_depth()?;
                 return Ok(element);
             }
             _ => return Err(malformed_xml()),
@@ -77,7 +77,14 @@ mod tests {
     #[test]
     fn a_tree_has_the_texts_that_were_written() {
         let mut document = XmlDocument::new("R");
-        document.open("A").text("B", "<i>&\"").close().open("A").text("B", "").close().display("C", 7);
+        document
+            .open("A")
+            .text_element("B", "<i>&\"")
+            .close()
+            .open("A")
+            .text_element("B", "")
+            .close()
+            .display_element("C", 7);
         let root = XmlElement::parse(document.finish().as_bytes()).unwrap();
         let texts: Vec<&str> = root.children_named("A").map(|child| child.child_text("B")).collect();
         assert_eq!(

@@ -11,13 +11,13 @@ use crate::website::{MAX_ROUTING_RULES, RoutingRule, WebsiteConfiguration, Websi
 ///
 /// # Errors
 /// `MalformedXML`, or the errors of [`WebsiteConfiguration::validate`].
-pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
+pub fn parse_website_xml(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
     XmlReader::for_setting(document, "WebsiteConfiguration")?.parse_with(|reader| {
         let mut global_redirect = None;
         let mut index = None;
         let mut error = None;
         let mut rules = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
                 "RedirectAllRequestsTo" => {
                     set_once(&mut global_redirect, read_redirect(reader, &["HostName", "Protocol"])?)?
@@ -46,18 +46,18 @@ pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
 /// text.
 fn read_single_child(reader: &mut XmlReader<'_>, child_name: &str) -> Result<String, S3Error> {
     let mut text_value = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         if name != child_name {
             return Err(malformed_xml());
         }
-        set_once(&mut text_value, reader.read_text()?)?;
+        set_once(&mut text_value, reader.read_text_and_leave()?)?;
     }
     text_value.filter(|text: &String| !text.is_empty()).ok_or_else(malformed_xml)
 }
 
 fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
     let mut rules = Vec::new();
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         if name != "RoutingRule" {
             return Err(malformed_xml());
         }
@@ -66,7 +66,7 @@ fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
         }
         let mut condition = None;
         let mut redirect = None;
-        while let Some(name) = reader.next_child()? {
+        while let Some(name) = reader.enter_next_child()? {
             match name.as_str() {
                 "Condition" => set_once(&mut condition, read_condition(reader)?)?,
                 "Redirect" => {
@@ -88,10 +88,10 @@ fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
 fn read_condition(reader: &mut XmlReader<'_>) -> Result<(Option<String>, Option<u16>), S3Error> {
     let mut start = None;
     let mut error = None;
-    while let Some(name) = reader.next_child()? {
+    while let Some(name) = reader.enter_next_child()? {
         match name.as_str() {
-            "KeyPrefixEquals" => set_once(&mut start, reader.read_text()?)?,
-            "HttpErrorCodeReturnedEquals" => set_once(&mut error, parse_status_code(&reader.read_text()?)?)?,
+            "KeyPrefixEquals" => set_once(&mut start, reader.read_text_and_leave()?)?,
+            "HttpErrorCodeReturnedEquals" => set_once(&mut error, parse_status_code(&reader.read_text_and_leave()?)?)?,
             _ => return Err(malformed_xml()),
         }
     }
@@ -101,8 +101,8 @@ fn read_condition(reader: &mut XmlReader<'_>) -> Result<(Option<String>, Option<
 /// Reads a redirect, allowing only the children in `elements`.
 fn read_redirect(reader: &mut XmlReader<'_>, elements: &[&str]) -> Result<WebsiteRedirect, S3Error> {
     let mut redirect = WebsiteRedirect::default();
-    while let Some(name) = reader.next_child()? {
-        let text = reader.read_text()?;
+    while let Some(name) = reader.enter_next_child()? {
+        let text = reader.read_text_and_leave()?;
         match name.as_str() {
             other if !elements.contains(&other) => return Err(malformed_xml()),
             "HostName" => set_once(&mut redirect.host, text)?,
@@ -120,25 +120,25 @@ fn parse_status_code(text: &str) -> Result<u16, S3Error> {
 }
 
 /// Builds the GetBucketWebsite response.
-pub fn write_website(website: &WebsiteConfiguration) -> XmlDocument {
+pub fn website_to_xml(website: &WebsiteConfiguration) -> XmlDocument {
     let mut document = XmlDocument::new("WebsiteConfiguration");
     if let Some(global_redirect) = &website.redirect_all {
         document.open("RedirectAllRequestsTo");
         write_redirect(&mut document, global_redirect);
         return document;
     }
-    document.open("IndexDocument").text("Suffix", &website.index).close();
+    document.open("IndexDocument").text_element("Suffix", &website.index).close();
     if let Some(error) = &website.error {
-        document.open("ErrorDocument").text("Key", error).close();
+        document.open("ErrorDocument").text_element("Key", error).close();
     }
     if !website.rules.is_empty() {
         document.open("RoutingRules");
         for RoutingRule { start, error, redirect } in &website.rules {
             document.open("RoutingRule");
             if start.is_some() || error.is_some() {
-                document.open("Condition").text_opt("KeyPrefixEquals", start.as_deref());
+                document.open("Condition").optional_element("KeyPrefixEquals", start.as_deref());
                 let error = error.map(|error| error.to_string());
-                document.text_opt("HttpErrorCodeReturnedEquals", error.as_deref()).close();
+                document.optional_element("HttpErrorCodeReturnedEquals", error.as_deref()).close();
             }
             document.open("Redirect");
             write_redirect(&mut document, redirect);
@@ -152,11 +152,11 @@ pub fn write_website(website: &WebsiteConfiguration) -> XmlDocument {
 fn write_redirect(document: &mut XmlDocument, redirect: &WebsiteRedirect) {
     let status = redirect.status.map(|status| status.to_string());
     document
-        .text_opt("HostName", redirect.host.as_deref())
-        .text_opt("HttpRedirectCode", status.as_deref())
-        .text_opt("Protocol", redirect.protocol.as_deref())
-        .text_opt("ReplaceKeyPrefixWith", redirect.key_start.as_deref())
-        .text_opt("ReplaceKeyWith", redirect.key.as_deref());
+        .optional_element("HostName", redirect.host.as_deref())
+        .optional_element("HttpRedirectCode", status.as_deref())
+        .optional_element("Protocol", redirect.protocol.as_deref())
+        .optional_element("ReplaceKeyPrefixWith", redirect.key_start.as_deref())
+        .optional_element("ReplaceKeyWith", redirect.key.as_deref());
 }
 
 #[cfg(test)]
@@ -167,7 +167,7 @@ mod tests {
 
     fn read(content: &str) -> Result<WebsiteConfiguration, Code> {
         let document = format!("<WebsiteConfiguration>{content}</WebsiteConfiguration>");
-        read_website(document.as_bytes()).map_err(|error| error.code)
+        parse_website_xml(document.as_bytes()).map_err(|error| error.code)
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
         let global_redirect = "<RedirectAllRequestsTo><HostName>h</HostName></RedirectAllRequestsTo>";
         for content in [rules, global_redirect] {
             let website = read(content).unwrap();
-            assert_eq!(read_website(write_website(&website).finish().as_bytes()).unwrap(), website);
+            assert_eq!(parse_website_xml(website_to_xml(&website).finish().as_bytes()).unwrap(), website);
         }
         assert_eq!(read(rules).unwrap().rules[0].redirect.key.as_deref(), Some(""));
     }

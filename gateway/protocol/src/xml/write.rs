@@ -94,7 +94,7 @@ impl XmlDocument {
     }
 
     /// Writes `<name>value</name>`, escaping `value`.
-    pub fn text(&mut self, name: &'static str, value: &str) -> &mut Self {
+    pub fn text_element(&mut self, name: &'static str, value: &str) -> &mut Self {
         self.write_start_tag(name);
         write_escaped(&mut self.out, value);
         self.write_end_tag(name);
@@ -120,15 +120,15 @@ impl XmlDocument {
     }
 
     /// Writes `<name>value</name>` if there is a value, and otherwise nothing.
-    pub fn text_opt(&mut self, name: &'static str, value: Option<&str>) -> &mut Self {
+    pub fn optional_element(&mut self, name: &'static str, value: Option<&str>) -> &mut Self {
         if let Some(value) = value {
-            self.text(name, value);
+            self.text_element(name, value);
         }
         self
     }
 
     /// Writes `<name>value</name>` for any `Display` value.
-    pub fn display(&mut self, name: &'static str, value: impl fmt::Display) -> &mut Self {
+    pub fn display_element(&mut self, name: &'static str, value: impl fmt::Display) -> &mut Self {
         self.write_start_tag(name);
         // Writing into memory does not fail.
         let _ = write!(EscapingWriter(&mut self.out), "{value}");
@@ -138,26 +138,26 @@ impl XmlDocument {
 
     /// Writes `<name>word</name>` without escaping. `word` must be a trusted constant, such as a storage class.
     #[inline(always)]
-    pub fn static_text(&mut self, name: &'static str, word: &'static str) -> &mut Self {
+    pub fn unescaped_element(&mut self, name: &'static str, word: &'static str) -> &mut Self {
         debug_assert!(is_plain(word));
         self.raw_element(name, word.as_bytes())
     }
 
     /// Writes `<name>number</name>`, in decimal.
     #[inline(always)]
-    pub fn number(&mut self, name: &'static str, number: u64) -> &mut Self {
+    pub fn number_element(&mut self, name: &'static str, number: u64) -> &mut Self {
         self.raw_element(name, itoa::Buffer::new().format(number).as_bytes())
     }
 
     /// Writes `<name>id</name>`, in 32 lower-case hexadecimal digits.
     #[inline(always)]
-    pub fn hex_id(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
+    pub fn hex_id_element(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
         self.raw_element(name, hex_digits(id).as_flattened())
     }
 
     /// Writes `<name>"etag"</name>`. The quotes are part of the text.
     #[inline(always)]
-    pub fn etag(&mut self, name: &'static str, etag: ETag) -> &mut Self {
+    pub fn etag_element(&mut self, name: &'static str, etag: ETag) -> &mut Self {
         self.write_start_tag(name);
         self.out.extend_from_slice(b"&quot;");
         self.out.extend_from_slice(hex_digits(etag.md5).as_flattened());
@@ -172,7 +172,7 @@ impl XmlDocument {
 
     /// Writes `<name>value</name>`, percent-encoding `value` as `encoding` specifies.
     #[inline(always)]
-    pub fn encoded_text(&mut self, name: &'static str, value: &str, encoding: KeyEncoding) -> &mut Self {
+    pub fn encoded_element(&mut self, name: &'static str, value: &str, encoding: KeyEncoding) -> &mut Self {
         self.write_start_tag(name);
         write_encoded(&mut self.out, value, encoding);
         self.write_end_tag(name);
@@ -181,7 +181,7 @@ impl XmlDocument {
 
     /// Writes an element with a time such as `2006-02-03T16:45:09.000Z`.
     #[inline(always)]
-    pub fn time(&mut self, name: &'static str, at_ms: u64) -> &mut Self {
+    pub fn time_element(&mut self, name: &'static str, at_ms: u64) -> &mut Self {
         self.raw_element(name, &super::time::iso_8601_ascii(at_ms))
     }
 
@@ -238,11 +238,11 @@ impl XmlDocument {
 /// Builds S3's XML error document for `error`.
 pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> XmlDocument {
     let mut document = XmlDocument::without_namespace("Error");
-    document.text("Code", error.code.as_str()).text("Message", error.message());
+    document.text_element("Code", error.code.as_str()).text_element("Message", error.message());
     for (name, value) in &error.details {
-        document.text(name, value);
+        document.text_element(name, value);
     }
-    document.text("Resource", resource).text("RequestId", request_id).text("HostId", host_id);
+    document.text_element("Resource", resource).text_element("RequestId", request_id).text_element("HostId", host_id);
     document
 }
 
@@ -396,8 +396,8 @@ mod tests {
             let id = cairn_storage_base::types::UserId(md5);
             let mut fast = XmlDocument::without_namespace("R");
             let mut simple = XmlDocument::without_namespace("R");
-            fast.number("N", number).hex_id("I", id.0).etag("E", etag).static_text("W", "A_1");
-            simple.display("N", number).display("I", id).text("E", &format!("\"{etag}\"")).text("W", "A_1");
+            fast.number_element("N", number).hex_id_element("I", id.0).etag_element("E", etag).unescaped_element("W", "A_1");
+            simple.display_element("N", number).display_element("I", id).text_element("E", &format!("\"{etag}\"")).text_element("W", "A_1");
             prop_assert_eq!(fast.finish(), simple.finish());
         }
     }
@@ -413,14 +413,14 @@ mod tests {
     #[test]
     fn minimal_encoding_leaves_unambiguous_characters_unchanged() {
         let mut document = XmlDocument::without_namespace("R");
-        document.encoded_text("K", "a b/é&%41+\u{1}\u{ffff}c", KeyEncoding::Least);
+        document.encoded_element("K", "a b/é&%41+\u{1}\u{ffff}c", KeyEncoding::Least);
         assert_eq!(document.finish(), format!("{XML_PROLOG}<R><K>a b/é&amp;%2541%2B%01%EF%BF%BFc</K></R>"));
     }
 
     #[test]
     fn texts_are_escaped_and_elements_end_in_order() {
         let mut document = XmlDocument::without_namespace("Root");
-        document.open("Inner").text("Key", "a<b>&\"c\"\r\u{1}\u{ffff}é").close().display("Size", 7);
+        document.open("Inner").text_element("Key", "a<b>&\"c\"\r\u{1}\u{ffff}é").close().display_element("Size", 7);
         assert_eq!(
             document.finish(),
             format!(
@@ -440,14 +440,18 @@ mod tests {
     #[test]
     fn keys_are_percent_encoded_on_request_only() {
         let mut document = XmlDocument::without_namespace("R");
-        document.encoded_text("K", "a b+c/é<&\n*~", KeyEncoding::Url).encoded_text("K", "a b", KeyEncoding::Plain);
+        document.encoded_element("K", "a b+c/é<&\n*~", KeyEncoding::Url).encoded_element(
+            "K",
+            "a b",
+            KeyEncoding::Plain,
+        );
         assert_eq!(document.finish(), format!("{XML_PROLOG}<R><K>a%20b%2Bc/%C3%A9%3C%26%0A*%7E</K><K>a b</K></R>"));
     }
 
     #[test]
     fn an_error_shows_code_message_details_and_request() {
-        let xml =
-            error_document(&S3Error::new(Code::NoSuchKey).detail("Key", "a&b"), "/bucket/a&b", "ID", "HOST").finish();
+        let xml = error_document(&S3Error::new(Code::NoSuchKey).with_detail("Key", "a&b"), "/bucket/a&b", "ID", "HOST")
+            .finish();
         assert_eq!(
             xml,
             format!(

@@ -54,7 +54,9 @@ impl ComparisonCursor {
     pub(super) fn decode(text: &str) -> Result<Self, S3Error> {
         let bytes = BASE64.decode(text).unwrap_or_default();
         let cursor = bytes.strip_prefix(&[CURSOR_FORMAT]).and_then(|bytes| postcard::from_bytes(bytes).ok());
-        cursor.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cursor is not one that a comparison returned."))
+        cursor.ok_or_else(|| {
+            S3Error::with_message(Code::InvalidArgument, "The cursor is not one that a comparison returned.")
+        })
     }
 
     /// Whether the comparison is past all versions of `key`.

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, DivergenceRemedy};
 use cairn_gateway_core::replication::{ComparisonMode, DestinationComparer, DestinationState};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_api::meta::replication::{
     MAX_QUEUE_ENTRIES, ReplicationAudit, ReplicationCommand, ReplicationDestination,
@@ -86,7 +86,7 @@ impl ReplicaVerifier {
         };
         if cursor.subject != pair.fingerprint() {
             let problem = "The rules changed, or a bucket was replaced, during the comparison. Start it again.";
-            return Err(S3Error::with(Code::OperationAborted, problem));
+            return Err(S3Error::with_message(Code::OperationAborted, problem));
         }
 
         let limit = if pair.target_site.is_some() { ORDERED_PAGE_LEN } else { UNORDERED_PAGE_LEN };
@@ -142,7 +142,7 @@ impl DestinationComparer for ReplicaVerifier {
         Box::pin(async move {
             let problem = format!("The comparison with {} timed out. Check that the target responds.", step.target);
             let page = tokio::time::timeout(PAGE_TIMEOUT, self.compare_page(bucket, step, mode)).await;
-            page.map_err(|_| S3Error::with(Code::RequestTimeout, problem))?
+            page.map_err(|_| S3Error::with_message(Code::RequestTimeout, problem))?
         })
     }
 
@@ -153,7 +153,7 @@ impl DestinationComparer for ReplicaVerifier {
         audit: &ReplicationAudit,
         max_age: Duration,
     ) -> BoxFuture<'_, DestinationState> {
-        Box::pin(self.content_probes.target_state(group, bucket.to_owned(), audit.clone(), max_age))
+        Box::pin(self.content_probes.probe_target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn probe_approval(
@@ -163,7 +163,7 @@ impl DestinationComparer for ReplicaVerifier {
         audit: &ReplicationAudit,
         max_age: Duration,
     ) -> BoxFuture<'_, DestinationState> {
-        Box::pin(self.approval_probes.target_state(group, bucket.to_owned(), audit.clone(), max_age))
+        Box::pin(self.approval_probes.probe_target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn access_key(&self, target: &str) -> Option<String> {
@@ -213,11 +213,11 @@ async fn queue_fixes(
     let mut queued = 0;
     for batch in conflicts.chunks(MAX_QUEUE_ENTRIES) {
         let command = commands::Supersede { bucket, destination: destination(), owner, conflicts: batch.to_vec() };
-        queued += u64::from(client.submit(pair.group, command).await?.map_err(unexpected_rejection)?);
+        queued += u64::from(client.submit(pair.group, command).await?.map_err(log_unexpected_rejection)?);
     }
     for batch in versions.chunks(MAX_QUEUE_ENTRIES) {
         let command = commands::Resend { bucket, destination: destination(), versions: batch.to_vec() };
-        queued += u64::from(client.submit(pair.group, command).await?.map_err(unexpected_rejection)?);
+        queued += u64::from(client.submit(pair.group, command).await?.map_err(log_unexpected_rejection)?);
     }
     pair.context.targets().wake_sender(pair.group);
     Ok(queued)
@@ -232,5 +232,5 @@ async fn record_verification(pair: &ComparisonPair<'_>, cursor: &ComparisonCurso
         skips: cursor.skips,
     };
     let result = pair.context.client.submit(pair.group, Command::Replication(Box::new(command))).await?;
-    result.map(drop).map_err(unexpected_rejection)
+    result.map(drop).map_err(log_unexpected_rejection)
 }

@@ -128,7 +128,10 @@ fn comparable_lengths(sides: [&[LineageSummary]; 2], is_unfinished: [bool; 2]) -
 
 fn summarize_target_version((key, version): &TargetEntry) -> Result<LineageSummary, S3Error> {
     let lineage = version.lineage.as_deref().and_then(|text| text.parse().ok()).ok_or_else(|| {
-        S3Error::with(Code::InvalidRequest, format!("The target listed a version of {key:?} without a valid lineage."))
+        S3Error::with_message(
+            Code::InvalidRequest,
+            format!("The target listed a version of {key:?} without a valid lineage."),
+        )
     })?;
     let retention = version.retention.as_deref().and_then(parse_retention);
     Ok(LineageSummary { lineage, is_marker: version.is_marker, retention, is_covered: true })

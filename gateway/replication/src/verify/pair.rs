@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use anyhow::anyhow;
 use cairn_gateway_core::gate::{BucketAccess, owner};
-use cairn_gateway_core::replication::approval_remedy;
+use cairn_gateway_core::replication::unapproved_remedy_text;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::lineage;
 use cairn_gateway_remote::list::BucketLister;
@@ -58,7 +58,7 @@ impl<'a> ComparisonPair<'a> {
         let stored_bucket = context.client.read(group, queries::Bucket { bucket: entry.id }).await?;
         let (bucket, _) = stored_bucket.ok_or_else(|| no_such_bucket(name))?;
         let settings = context.client.read(group, queries::BucketSettings { bucket: entry.id }).await?;
-        let invalid = |problem: String| S3Error::with(Code::InvalidRequest, problem);
+        let invalid = |problem: String| S3Error::with_message(Code::InvalidRequest, problem);
         let rules = DestinationRules::from_settings(&settings, destination.clone())
             .ok_or_else(|| invalid(format!("No replication rule of {name} names {target}/{}.", destination.bucket)))?;
         let link = context.allowed_link(target, name).ok_or_else(|| {
@@ -76,14 +76,14 @@ impl<'a> ComparisonPair<'a> {
         let store = &link.store;
         let to_s3_error = |error| target_error(&destination, "s3:ListBucket", &error);
         // Unlike a HEAD, a listing returns the cause of an error, and the region to sign for.
-        store.send(&first_key_request(&rules), b"").await.map_err(to_s3_error)?;
+        store.send_with_retries(&first_key_request(&rules), b"").await.map_err(to_s3_error)?;
         if !is_destination_approved(context, group, &bucket, &destination).await?
             && !is_destination_owned_by(store, &destination, bucket.owner).await.map_err(to_s3_error)?
         {
-            let remedy = approval_remedy(name, &destination, context.client.level());
+            let remedy = unapproved_remedy_text(name, &destination, context.client.level());
             return Err(invalid(format!("The destination is not approved. {remedy}")));
         }
-        let target_site = match store.send(&site_request(&destination), b"").await {
+        let target_site = match store.send_with_retries(&site_request(&destination), b"").await {
             Ok(response) => lineage::parse_site_id(response.headers()),
             // The keys may list only a prefix.
             Err(error) if error_status(&error) == Some(StatusCode::FORBIDDEN) => None,
@@ -208,7 +208,7 @@ impl<'a> ComparisonPair<'a> {
         let bucket = &self.rules.destination.bucket;
         let query = vec![(name, String::new())];
         let request = RemoteRequest { method: Method::GET, bucket, key, query, ..RemoteRequest::default() };
-        read_short_body(self.store.send(&request, b"").await?).await
+        read_short_body(self.store.send_with_retries(&request, b"").await?).await
     }
 
     /// Whether the destination confirms that its versioning is enabled.
@@ -216,7 +216,7 @@ impl<'a> ComparisonPair<'a> {
         let document = self.get_target_subresource("", "versioning").await.unwrap_or_default();
         let mut status = String::new();
         let parse_result = for_each_xml_child(&document, "VersioningConfiguration", |name, reader| match name {
-            "Status" => reader.read_text().map(|text| status = text),
+            "Status" => reader.read_text_and_leave().map(|text| status = text),
             _ => reader.skip_element(),
         });
         parse_result.is_ok() && status == "Enabled"
@@ -251,7 +251,7 @@ pub(super) fn target_error(
         Some("NoSuchBucket") => format!("The target {target} has no bucket {bucket}. Create it, with versioning."),
         _ => format!("Failed to read {target}/{bucket}: {}.", sanitize_error(error)),
     };
-    S3Error::with(Code::InvalidRequest, problem)
+    S3Error::with_message(Code::InvalidRequest, problem)
 }
 
 /// Formats an error whose text a target may have chosen.

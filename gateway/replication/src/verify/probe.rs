@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cairn_gateway_core::replication::DestinationState;
-use cairn_gateway_protocol::error::unexpected_rejection;
+use cairn_gateway_protocol::error::log_unexpected_rejection;
 use cairn_gateway_protocol::lineage;
 use cairn_gateway_remote::{RemoteRequest, RemoteStore, error_status, has_dot_segment, read_short_body, s3_error_code};
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
@@ -64,7 +64,7 @@ struct ProbeHandle {
 }
 
 impl ProbeHandle {
-    fn is_current(&self, max_age: Duration) -> bool {
+    fn is_running_or_fresh(&self, max_age: Duration) -> bool {
         self.state.has_changed().is_ok() || self.started.elapsed() < max_age
     }
 }
@@ -81,7 +81,7 @@ impl TargetProbes {
     }
 
     /// Returns the result of a probe that began at most `max_age` ago, or the previous result if that probe is slow.
-    pub(super) async fn target_state(
+    pub(super) async fn probe_target_state(
         &self,
         group: GroupId,
         bucket: String,
@@ -105,10 +105,10 @@ impl TargetProbes {
         let mut latest = self.latest.lock();
         let queue = (audit.bucket, audit.destination.clone());
         let previous = match latest.get(&queue) {
-            Some(probe) if probe.is_current(max_age) => return Some(probe.clone()),
-            Some(probe) if probe.is_current(RESULT_LIFETIME) => probe.state.borrow().clone(),
+            Some(probe) if probe.is_running_or_fresh(max_age) => return Some(probe.clone()),
+            Some(probe) if probe.is_running_or_fresh(RESULT_LIFETIME) => probe.state.borrow().clone(),
             _ => {
-                latest.retain(|_, probe| probe.is_current(RESULT_LIFETIME));
+                latest.retain(|_, probe| probe.is_running_or_fresh(RESULT_LIFETIME));
                 DestinationState::Unchecked
             }
         };
@@ -187,7 +187,7 @@ async fn probe_destination_contents(
         .and_then(|response| lineage::parse_site_id(response.headers()));
     if let Some(site) = site.filter(|site| audit.target_site != Some(*site)) {
         let command = ReplicationCommand::Observe { bucket, destination: target_bucket.clone(), site };
-        client.submit(group, Command::Replication(Box::new(command))).await?.map_err(unexpected_rejection)?;
+        client.submit(group, Command::Replication(Box::new(command))).await?.map_err(log_unexpected_rejection)?;
         if audit.target_site.is_some() {
             return Ok(DestinationState::Replaced);
         }

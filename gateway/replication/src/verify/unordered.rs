@@ -7,7 +7,7 @@ use cairn_gateway_core::encryption::SSE_HEADER;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock::RequestedLock;
 use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
-use cairn_gateway_protocol::xml::read_tagging;
+use cairn_gateway_protocol::xml::parse_tagging_xml;
 use cairn_gateway_remote::list::RemoteVersion;
 use cairn_gateway_remote::plan::is_copy_of_version;
 use cairn_gateway_remote::{RemoteRequest, error_status};
@@ -130,11 +130,13 @@ impl ObjectComparer<'_> {
                 return changed(ReplicationChange::Version, "the copy is not encrypted");
             } else if lock.legal_hold.is_some_and(|hold| hold != copy_lock.legal_hold.unwrap_or(false)) {
                 return changed(ReplicationChange::Metadata, "the copy has a different legal hold");
-            } else if retention.is_some_and(|required| required.strengthen_copy(copy_lock.retention).is_some()) {
+            } else if retention
+                .is_some_and(|required| required.stricter_retention_for_copy(copy_lock.retention).is_some())
+            {
                 return changed(ReplicationChange::Metadata, "the copy has a weaker retention");
             }
         }
-        if self.tags_differ(key, original).await? {
+        if self.fetch_tags_differ(key, original).await? {
             changed(ReplicationChange::Metadata, "the copy has different tags")
         } else {
             Ok(None)
@@ -168,7 +170,7 @@ impl ObjectComparer<'_> {
         let destination = &self.pair.rules.destination;
         let request =
             RemoteRequest { method: Method::HEAD, bucket: &destination.bucket, key, ..RemoteRequest::default() };
-        let error = match Box::pin(self.pair.store.send(&request, b"")).await {
+        let error = match Box::pin(self.pair.store.send_with_retries(&request, b"")).await {
             Ok(response) => return Ok(Some(response.headers().clone())),
             Err(error) => error,
         };
@@ -180,13 +182,13 @@ impl ObjectComparer<'_> {
         Ok(None)
     }
 
-    async fn tags_differ(&self, key: &str, original: &VersionRecord) -> Result<bool, S3Error> {
+    async fn fetch_tags_differ(&self, key: &str, original: &VersionRecord) -> Result<bool, S3Error> {
         let tags = TagSet::decode(original.attributes.label(VersionLabel::Tags))?;
-        if tags.is_empty() && !Lineage::from_record(original).tags.is_change() {
+        if tags.is_empty() && !Lineage::from_record(original).tags.is_changed_since_write() {
             return Ok(false);
         }
         let error = match Box::pin(self.pair.get_target_subresource(key, "tagging")).await {
-            Ok(document) => return Ok(read_tagging(&document, TaggedResource::Object).unwrap_or_default() != tags),
+            Ok(document) => return Ok(parse_tagging_xml(&document, TaggedResource::Object).unwrap_or_default() != tags),
             Err(error) => error,
         };
         match error_status(&error) {

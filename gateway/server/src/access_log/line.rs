@@ -10,7 +10,7 @@ use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Operation as O, ResourceLevel};
 use cairn_gateway_protocol::origin::ClientOrigin;
 use cairn_gateway_protocol::table::OperationSpec;
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use http::{HeaderValue, Method, Uri};
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -93,12 +93,12 @@ pub fn format_line(request: &LoggedRequest, outcome: &LoggedOutcome, owner: &str
     // Strip the query, because the referring page may have been loaded through a presigned URL.
     let referer = header(&request.referer).map(|url| url.split(['?', '#']).next().unwrap_or_default().to_owned());
     let mut key = String::new();
-    url_encode(&mut key, &request.key);
+    push_url_encoded(&mut key, &request.key);
     // In DeleteObjects the version id is arbitrary client text, so it must be escaped.
     let mut version_id = String::new();
-    url_encode(&mut version_id, outcome.version.as_deref().unwrap_or_default());
+    push_url_encoded(&mut version_id, outcome.version.as_deref().unwrap_or_default());
     let unless_step = |field: String| if outcome.step.is_some() { "-".to_owned() } else { field };
-    let uri = format!("{} {} {:?}", request.method, mask_secrets(&request.uri), request.protocol);
+    let uri = format!("{} {} {:?}", request.method, uri_with_masked_params(&request.uri), request.protocol);
     let signature = request.signature.as_ref();
     let version = match signature.map(|facts| facts.version) {
         Some("AWS") => "SigV2",
@@ -162,7 +162,7 @@ fn log_operation_name(request: &LoggedRequest) -> String {
 }
 
 /// Returns the request target as sent, with potentially secret parameter values masked.
-fn mask_secrets(uri: &Uri) -> String {
+fn uri_with_masked_params(uri: &Uri) -> String {
     let Some(query) = uri.query() else { return uri.path().to_owned() };
     let pairs = query.split('&').map(|pair| match pair.split_once('=') {
         Some((name, value)) if !value.is_empty() && !LOGGED_PARAMETERS.contains(&name) => format!("{name}=-"),

@@ -11,7 +11,7 @@ use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::gateway::access_logs::PutLogObjectFn;
 use cairn_gateway_ops::as_owner;
-use cairn_gateway_protocol::bucket_name::without_view;
+use cairn_gateway_protocol::bucket_name::strip_view_suffix;
 use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
@@ -31,12 +31,12 @@ impl AccessLogTarget {
         if !gateway.access_logs().is_enabled() {
             return None;
         }
-        let cached = gateway.cached_bucket(without_view(bucket));
+        let cached = gateway.cached_bucket(strip_view_suffix(bucket));
         cached.as_ref().is_none_or(|cached| cached.logging.is_some()).then_some(Self(cached))
     }
 
     fn into_bucket(self, gateway: &Gateway, name: &str) -> Option<Arc<Bucket>> {
-        self.0.or_else(|| gateway.cached_bucket(without_view(name)))
+        self.0.or_else(|| gateway.cached_bucket(strip_view_suffix(name)))
     }
 }
 
@@ -88,12 +88,12 @@ impl AccessLogEntry {
     /// Queues a line built from the current values of `seen` and `ended`.
     fn queue_line(&mut self, bucket: &Arc<Bucket>, by_acl: bool) {
         let Some(logging) = &bucket.logging else { return };
-        self.ended.by_acl = by_acl && self.ended.error != Some(Code::AccessDenied) && bucket.ownership.has_acls();
+        self.ended.by_acl = by_acl && self.ended.error != Some(Code::AccessDenied) && bucket.ownership.enables_acls();
         let line = line::format_line(&self.seen, &self.ended, &bucket.owner);
         let put: PutLogObjectFn = |gateway, owner, location, headers, body| {
             Box::pin(as_owner::put_object_as_owner(gateway, owner, location, headers, body))
         };
-        self.gateway.access_logs().push_line(&self.gateway, put, bucket, logging, self.ended.at_ms, &line);
+        self.gateway.access_logs().buffer_or_drop_line(&self.gateway, put, bucket, logging, self.ended.at_ms, &line);
     }
 }
 

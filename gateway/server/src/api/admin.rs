@@ -33,20 +33,20 @@ static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
 });
 
 pub(super) fn handle(incoming: IncomingRequest) -> BoxFuture<'static, HandlerResult> {
-    incoming.exchange.set_operation("Own");
+    incoming.exchange.set_operation_name("Own");
     let path = incoming.target.key.clone();
     incoming.route_to(&ROUTER, &path)
 }
 
 async fn handle_admin_api(exchange: Exchange, AuthorizedAdmin(pass, request): AuthorizedAdmin) -> HandlerResult {
-    exchange.set_operation("Admin");
+    exchange.set_operation_name("Admin");
     api::handle(&exchange.server.gateway, pass, request).await
 }
 
 /// Renders the metrics in the Prometheus text format.
 async fn handle_metrics(exchange: Exchange, _: AuthorizedAdmin) -> HandlerResult {
     let Some(handle) = exchange.server.hooks.metrics.clone() else {
-        return Err(S3Error::with(Code::NotImplemented, "Metrics are not enabled in this process."));
+        return Err(S3Error::with_message(Code::NotImplemented, "Metrics are not enabled in this process."));
     };
     let text = runtime::spawn_blocking(move || scrape::render_metrics(handle.render()))
         .await
@@ -57,8 +57,8 @@ async fn handle_metrics(exchange: Exchange, _: AuthorizedAdmin) -> HandlerResult
 async fn handle_grants_api(exchange: Exchange, mut incoming: IncomingRequest) -> HandlerResult {
     let auth = incoming.authenticate(&exchange.server.signature_rules).await?;
     let bucket = split_first_segment(&incoming.target.key).1.to_owned();
-    let request = bucket_request(incoming, auth, bucket, String::new())?;
-    exchange.set_operation("Grants");
+    let request = admit_bucket_api_request(incoming, auth, bucket, String::new())?;
+    exchange.set_operation_name("Grants");
     grants::handle(&exchange.server.gateway, request).await
 }
 
@@ -69,10 +69,10 @@ async fn handle_history_api(exchange: Exchange, mut incoming: IncomingRequest) -
     let rest = rest.to_owned();
     let trail = exchange.trail();
     let operation = history::operation_name(&incoming.head.method, &rest);
-    exchange.set_operation(operation);
+    exchange.set_operation_name(operation);
     trail.record_operation(operation);
     trail.record_bucket_and_key(&bucket, "");
-    history::handle(&exchange.server.gateway, bucket_request(incoming, auth, bucket, rest)?).await
+    history::handle(&exchange.server.gateway, admit_bucket_api_request(incoming, auth, bucket, rest)?).await
 }
 
 fn split_first_segment(path: &str) -> (&str, &str) {
@@ -80,7 +80,7 @@ fn split_first_segment(path: &str) -> (&str, &str) {
 }
 
 /// Returns the request for an API that bucket owners use. Its handlers authorize it against the bucket.
-fn bucket_request(
+fn admit_bucket_api_request(
     incoming: IncomingRequest,
     auth: Authentication,
     bucket: String,
@@ -133,7 +133,7 @@ fn check_signature_kind(auth: &Authentication) -> Result<(), S3Error> {
     if auth.signature_place == SignatureLocation::Query || auth.is_sigv2 {
         let message =
             "This API requires Signature Version 4 in the Authorization header. It accepts no presigned URLs.";
-        return Err(S3Error::with(Code::AccessDenied, message));
+        return Err(S3Error::with_message(Code::AccessDenied, message));
     }
     Ok(())
 }

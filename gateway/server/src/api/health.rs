@@ -42,7 +42,7 @@ pub(super) fn is_liveness(target: &RequestTarget) -> bool {
 
 pub(super) fn handle(incoming: IncomingRequest) -> BoxFuture<'static, HandlerResult> {
     let is_console_port = matches!(incoming.exchange.server.port, PortRole::Console(_));
-    incoming.exchange.set_operation(if is_console_port { "Console" } else { "Own" });
+    incoming.exchange.set_operation_name(if is_console_port { "Console" } else { "Own" });
     incoming.exchange.trail().suppress_line();
     let path = incoming.target.key.clone();
     incoming.route_to(&ROUTER, &path)
@@ -59,7 +59,7 @@ async fn handle_liveness() -> TextResponse {
 }
 
 async fn handle_readiness(exchange: Exchange) -> TextResponse {
-    match exchange.server.readiness.is_ready().await && !exchange.server.gateway.lacks_master_key() {
+    match exchange.server.readiness.check_ready_cached().await && !exchange.server.gateway.lacks_master_key() {
         true => text_response(StatusCode::OK, "ready\n"),
         false => text_response(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     }

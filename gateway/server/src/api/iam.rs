@@ -73,14 +73,14 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
     let server = &exchange.server;
     let gateway = &exchange.server.gateway;
     let api = requested_api(&head.headers);
-    exchange.facts().error_format = ErrorFormat::Query(api);
-    exchange.set_operation(api.name);
+    exchange.lock_facts().error_format = ErrorFormat::Query(api);
+    exchange.set_operation_name(api.name);
     if is_presigned(&target) {
         let message = "IAM and STS accept no presigned URLs. Sign the request in the Authorization header.";
-        return Err(S3Error::with(Code::ValidationError, message));
+        return Err(S3Error::with_message(Code::ValidationError, message));
     }
     if !target.query.0.is_empty() && *api != iam::STS {
-        return Err(S3Error::with(
+        return Err(S3Error::with_message(
             Code::ValidationError,
             "Parameters must be sent in the request body, not in the URL.",
         ));
@@ -102,11 +102,11 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
     }
     let document = match signer {
         _ if !has_body => None,
-        Some(_) => Some(request.read_document(gateway).await?),
+        Some(_) => Some(request.read_verified_body(gateway).await?),
         None => {
             let address = authenticate::client_address(server, &head);
             let _slot = UNSIGNED_FORM_SLOTS.try_reserve(address, 1).ok_or(Code::SlowDown)?;
-            let read = timeout(UNSIGNED_FORM_TIMEOUT, request.read_document(gateway)).await;
+            let read = timeout(UNSIGNED_FORM_TIMEOUT, request.read_verified_body(gateway)).await;
             Some(read.map_err(|_| Code::RequestTimeout)??)
         }
     };
@@ -124,13 +124,14 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
         }
         (request.caller, request.signature) = (auth.caller, auth.signature);
     }
-    let form = std::str::from_utf8(form).map_err(|_| S3Error::with(Code::ValidationError, "The form is not UTF-8."))?;
+    let form = std::str::from_utf8(form)
+        .map_err(|_| S3Error::with_message(Code::ValidationError, "The form is not UTF-8."))?;
     let form = &merge_query_and_form(head.uri.query().unwrap_or_default(), &target.query, form);
     if signer.is_none() && !iam::allows_unsigned(form) {
         return Err(Code::MissingAuthenticationToken.into());
     }
     let call = iam::parse_call(api, form)?;
-    exchange.set_operation(call.action_name());
+    exchange.set_operation_name(call.action_name());
     iam::handle_call(gateway, &call, &request, signer.as_ref()).await
 }
 

@@ -38,7 +38,7 @@ impl IncomingRequest {
     pub fn into_request(self, caller: Caller) -> GatewayRequest {
         let Self { exchange, head, target, body } = self;
         GatewayRequest {
-            id: exchange.id().into(),
+            id: exchange.request_id().into(),
             caller,
             method: head.method,
             bucket: target.bucket,

@@ -85,8 +85,8 @@ fn is_metrics_scrape(target: &RequestTarget, headers: &HeaderMap) -> bool {
 pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let exchange = incoming.exchange.clone();
     let gateway = &exchange.server.gateway;
-    exchange.facts().error_format = ErrorFormat::Minio;
-    exchange.set_operation("Minio");
+    exchange.lock_facts().error_format = ErrorFormat::Minio;
+    exchange.set_operation_name("Minio");
     if is_metrics_scrape(&incoming.target, &incoming.head.headers) {
         return Err(unsupported::unsupported_call_error(&incoming.head.method, &incoming.target.key));
     }
@@ -98,7 +98,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let secret_key = Zeroizing::new(cached_key.unseal_secret_key(&gateway.settings().keyring, &access_key)?.to_owned());
     if !matches!(signature.map(|signature| signature.content), Some(SignedPayloadKind::Sha256(_))) {
         let message = "The signature must cover the SHA-256 hash of the entire request body.";
-        return Err(S3Error::with(Code::XAmzContentSHA256Mismatch, message));
+        return Err(S3Error::with_message(Code::XAmzContentSHA256Mismatch, message));
     }
     let document_len = api::MAX_BODY_LEN + minio_encryption::encryption_overhead(api::MAX_BODY_LEN);
     let request =
@@ -111,7 +111,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
 }
 
 async fn handle_trace(exchange: Exchange, gateway: Gateway, request: GatewayRequest) -> HandlerResult {
-    exchange.set_operation("trace");
+    exchange.set_operation_name("trace");
     minio::handle_trace(gateway, request).await
 }
 
@@ -124,9 +124,9 @@ async fn run_call(
 ) -> HandlerResult {
     let gateway = &exchange.server.gateway;
     call.check_parameters(&request.query)?;
-    exchange.set_operation(call.name());
+    exchange.set_operation_name(call.name());
     let (pass, reach) = call.authorize(gateway, &request)?;
-    let document = request.read_document(gateway).await?;
+    let document = request.read_verified_body(gateway).await?;
     let plaintext = match call.payload() {
         MinioPayload::Plain => document.to_vec(),
         MinioPayload::Encrypted => {
@@ -136,7 +136,7 @@ async fn run_call(
             })
             .await?;
             let message = "The request body is not encrypted with the secret key that signed the request.";
-            decrypted.ok_or_else(|| S3Error::with(Code::XMinioAdminConfigBadJSON, message))?
+            decrypted.ok_or_else(|| S3Error::with_message(Code::XMinioAdminConfigBadJSON, message))?
         }
     };
     let output = Box::pin(minio::handle_call(gateway, call, pass, reach, &request, &access_key, &plaintext)).await?;

@@ -86,7 +86,9 @@ pub(crate) fn classify_during_startup(
     settings: &GatewaySettings,
     head: &mut request::Parts,
 ) -> StartupRequest {
-    let Ok((api, target)) = host::extract_host(head).and_then(|host| select_api(port, settings, &host, head)) else {
+    let Ok((api, target)) =
+        host::resolve_and_set_host_header(head).and_then(|host| select_api(port, settings, &host, head))
+    else {
         return StartupRequest::Other(ErrorFormat::Xml);
     };
     StartupRequest::Other(match api {
@@ -109,7 +111,7 @@ pub(crate) fn handle(request: Request) -> BoxFuture<'static, Result<Response, In
 async fn dispatch_to_api(request: Request) -> HandlerResult {
     let (mut head, body) = request.into_parts();
     let exchange = require_extension::<Exchange>(&head.extensions)?;
-    let host = host::extract_host(&mut head)?;
+    let host = host::resolve_and_set_host_header(&mut head)?;
     let (api, target) = select_api(exchange.server.port, exchange.server.gateway.settings(), &host, &head)?;
     if api != SelectedApi::Website && !s3::is_s3_control_request(&target, &head.headers) {
         // Those two have another target, which they record themselves.
@@ -122,14 +124,14 @@ async fn dispatch_to_api(request: Request) -> HandlerResult {
         exchange.trail().record_existing_key_in_path(access_key);
     }
     match api {
-        SelectedApi::Website => exchange.facts().error_format = ErrorFormat::Html,
+        SelectedApi::Website => exchange.lock_facts().error_format = ErrorFormat::Html,
         SelectedApi::Health | SelectedApi::Console | SelectedApi::Admin => {
-            exchange.facts().error_format = ErrorFormat::Json
+            exchange.lock_facts().error_format = ErrorFormat::Json
         }
         SelectedApi::S3 | SelectedApi::MinioAdmin | SelectedApi::Iam | SelectedApi::NotOnConsolePort => {}
     }
     if exchange.service_level == ServiceLevel::HealthOnly && api != SelectedApi::Health {
-        return Err(S3Error::with(Code::SlowDown, "Too many connections. Please reduce your request rate."));
+        return Err(S3Error::with_message(Code::SlowDown, "Too many connections. Please reduce your request rate."));
     }
     let is_virtual_host = target.virtual_host;
     let incoming = IncomingRequest { exchange, head, target, body };

@@ -12,11 +12,11 @@ use cairn_gateway_core::gate;
 use cairn_gateway_core::identity::CallerIdentity;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::{ApiRouter, READ_METHODS, RouterBuilder};
-use cairn_gateway_ops::dispatch::dispatch;
+use cairn_gateway_ops::dispatch::authorize_and_dispatch;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{Operation, RequestTarget};
 use cairn_gateway_protocol::table::OPERATION_TABLE;
-use cairn_gateway_protocol::url_encoding::url_encode;
+use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::website::WebsiteRequest;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, AUTHORIZATION, COOKIE, HOST, LOCATION, RANGE};
@@ -43,19 +43,20 @@ pub(super) fn handle(incoming: IncomingRequest) -> Result<BoxFuture<'static, Han
 }
 
 async fn method_not_allowed(method: Method) -> S3Error {
-    let error = S3Error::new(Code::MethodNotAllowed).detail("Method", method.as_str());
-    error.detail("ResourceType", "OBJECT").with_header(ALLOW, HeaderValue::from_static("GET, HEAD"))
+    let error = S3Error::new(Code::MethodNotAllowed).with_detail("Method", method.as_str());
+    error.with_detail("ResourceType", "OBJECT").with_header(ALLOW, HeaderValue::from_static("GET, HEAD"))
 }
 
 async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequest) -> HandlerResult {
     let operation = if head.method == Method::HEAD { Operation::HeadObject } else { Operation::GetObject };
-    exchange.set_operation(operation.as_str());
+    exchange.set_operation_name(operation.as_str());
     authenticate::charge_rate_limit(&exchange.server, &CallerIdentity::anonymous(), "", &head)?;
     let bucket = gate::load_bucket_for_browser(&exchange.server.gateway, &target.bucket).await?;
-    exchange.facts().bucket.clone_from(&target.bucket);
-    exchange.facts().cross_origin =
+    exchange.lock_facts().bucket.clone_from(&target.bucket);
+    exchange.lock_facts().cross_origin =
         CrossOriginRequest::from_request(&head, &target).map(|it| Box::new(it.without_default()));
-    let no_website = || S3Error::new(Code::NoSuchWebsiteConfiguration).detail("BucketName", target.bucket.as_str());
+    let no_website =
+        || S3Error::new(Code::NoSuchWebsiteConfiguration).with_detail("BucketName", target.bucket.as_str());
     let website = bucket.website.as_ref().ok_or_else(no_website)?;
 
     let secure = exchange.server.client_origin(&head).is_some_and(|origin| origin.secure);
@@ -65,7 +66,7 @@ async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequ
         return redirect_response(status, &location);
     }
     let visitor = WebsiteVisitor { exchange: &exchange, head: &head, bucket: &target.bucket };
-    let error = match visitor.fetch_object(operation, &website.resolve_index_key(&target.key), true).await {
+    let error = match visitor.fetch_object_anonymously(operation, &website.resolve_index_key(&target.key), true).await {
         Ok(page) => return apply_object_redirect(page),
         Err(error) if error.code.status().is_client_error() => error,
         Err(error) => return Err(error),
@@ -74,11 +75,15 @@ async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequ
     if is_missing && !target.key.is_empty() {
         // Redirect a directory to its name with a trailing slash, or browsers would resolve relative links wrongly.
         let directory = format!("{}/", target.key);
-        if visitor.fetch_object(Operation::HeadObject, &website.resolve_index_key(&directory), false).await.is_ok() {
+        if visitor
+            .fetch_object_anonymously(Operation::HeadObject, &website.resolve_index_key(&directory), false)
+            .await
+            .is_ok()
+        {
             // A location that starts with two slashes would point to another host.
             let (start, rest) = directory.strip_prefix('/').map_or(("/", &*directory), |rest| ("/%2F", rest));
             let mut location = start.to_owned();
-            url_encode(&mut location, rest);
+            push_url_encoded(&mut location, rest);
             return redirect_response(302, &location);
         }
     }
@@ -86,7 +91,7 @@ async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequ
         return redirect_response(status, &location);
     }
     if let Some(key) = &website.error
-        && let Ok(mut page) = visitor.fetch_object(operation, key, false).await
+        && let Ok(mut page) = visitor.fetch_object_anonymously(operation, key, false).await
     {
         exchange.trail().record_page_error(&error);
         *page.status_mut() = error.code.status();
@@ -105,7 +110,12 @@ struct WebsiteVisitor<'a> {
 impl WebsiteVisitor<'_> {
     /// Fetches an object as an anonymous S3 request. Range and conditional headers apply only to the requested page
     /// (`is_requested_page`), not to error documents or index probes.
-    async fn fetch_object(&self, operation: Operation, key: &str, is_requested_page: bool) -> HandlerResult {
+    async fn fetch_object_anonymously(
+        &self,
+        operation: Operation,
+        key: &str,
+        is_requested_page: bool,
+    ) -> HandlerResult {
         let route = OPERATION_TABLE.iter().find(|route| route.operation == operation).ok_or(Code::InternalError)?;
         let is_forwarded = |name: &HeaderName| {
             let is_condition = name.as_str().starts_with("if-") || *name == RANGE;
@@ -115,7 +125,7 @@ impl WebsiteVisitor<'_> {
         let headers = self.head.headers.iter().filter(|(name, _)| is_forwarded(name));
         let headers: HeaderMap = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
         let request = GatewayRequest {
-            id: self.exchange.id().into(),
+            id: self.exchange.request_id().into(),
             bucket: self.bucket.to_owned(),
             key: key.to_owned(),
             virtual_host: true,
@@ -128,7 +138,7 @@ impl WebsiteVisitor<'_> {
                 Body::empty(),
             )
         };
-        Box::pin(dispatch(&self.exchange.server.gateway, route, request)).await
+        Box::pin(authorize_and_dispatch(&self.exchange.server.gateway, route, request)).await
     }
 }
 

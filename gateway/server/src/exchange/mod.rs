@@ -17,7 +17,7 @@ use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::origin::RemotePeer;
-use cairn_storage_base::request_context::{RequestContext, RequestId};
+use cairn_storage_base::request_context::{RequestId, TaskRequestContext};
 use http::{HeaderMap, Response, request};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -57,7 +57,7 @@ pub(crate) struct Exchange(Arc<ExchangeState>);
 pub(crate) struct ExchangeState {
     pub server: Arc<ServerState>,
     pub service_level: ServiceLevel,
-    pub context: RequestContext,
+    pub context: TaskRequestContext,
     pub started: Instant,
     facts: Mutex<ExchangeFacts>,
 }
@@ -105,10 +105,10 @@ impl Exchange {
         let proxies = &settings.trusted_proxies;
         let (context, trail) = match server.gateway.tracer().is_active() {
             true => (
-                RequestContext::with_tracing(id, started),
+                TaskRequestContext::with_tracing(id, started),
                 audit.begin_traced_trail(id.as_str(), peer, headers, proxies),
             ),
-            false => (RequestContext::new(id), audit.begin_trail(id.as_str(), peer, headers, proxies)),
+            false => (TaskRequestContext::new(id), audit.begin_trail(id.as_str(), peer, headers, proxies)),
         };
         let facts = ExchangeFacts {
             trail,
@@ -131,26 +131,26 @@ impl Exchange {
 }
 
 impl ExchangeState {
-    pub fn id(&self) -> &str {
+    pub fn request_id(&self) -> &str {
         self.context.id.as_str()
     }
 
     /// The other methods take the same lock, so do not call them while holding the result.
-    pub fn facts(&self) -> MutexGuard<'_, ExchangeFacts> {
+    pub fn lock_facts(&self) -> MutexGuard<'_, ExchangeFacts> {
         self.facts.lock()
     }
 
     pub fn trail(&self) -> AuditTrail {
-        self.facts().trail.clone()
+        self.lock_facts().trail.clone()
     }
 
     /// Sets the request's name in logs and metrics.
-    pub fn set_operation(&self, operation: &'static str) {
-        self.facts().operation = operation;
+    pub fn set_operation_name(&self, operation: &'static str) {
+        self.lock_facts().operation = operation;
     }
 
     pub fn set_resource(&self, bucket: &str, key: &str) {
-        self.facts().resource = match (bucket, key) {
+        self.lock_facts().resource = match (bucket, key) {
             ("", _) => "/".to_owned(),
             (bucket, "") => ["/", bucket].concat(),
             (bucket, key) => ["/", bucket, "/", key].concat(),
@@ -159,13 +159,18 @@ impl ExchangeState {
 
     /// Records an error for the logs, and renders it.
     pub fn record_and_render_error(&self, error: S3Error) -> Response<Body> {
-        let mut facts = self.facts();
+        let mut facts = self.lock_facts();
         facts.trail.record_error(error.code);
         if let Some(entry) = &mut facts.access_log {
             entry.ended.error = Some(error.code);
         }
-        let response =
-            render::error_response(&error, facts.error_format, &facts.resource, self.id(), &self.server.host_id);
+        let response = render::error_response(
+            &error,
+            facts.error_format,
+            &facts.resource,
+            self.request_id(),
+            &self.server.host_id,
+        );
         facts.error = Some(Box::new(error));
         response
     }

@@ -48,8 +48,12 @@ pub(crate) fn error_response(
             }
             ErrorFormat::Control => {
                 let mut document = xml::XmlDocument::with_namespace("ErrorResponse", xml::CONTROL_NAMESPACE);
-                document.open("Error").text("Code", error.code.as_str()).text("Message", error.message()).close();
-                document.text("RequestId", request_id).text("HostId", host_id);
+                document
+                    .open("Error")
+                    .text_element("Code", error.code.as_str())
+                    .text_element("Message", error.message())
+                    .close();
+                document.text_element("RequestId", request_id).text_element("HostId", host_id);
                 (document.finish(), xml::CONTENT_TYPE)
             }
             ErrorFormat::Minio => {
@@ -87,7 +91,7 @@ pub(crate) fn raw_error_response(error: &S3Error, request_id: &str, host_id: &st
         ("connection", "close"),
         ("content-length", &body.len().to_string()),
     ];
-    let lines = headers.map(|(name, value)| format!("{}: {value}\r\n", header_case.spell(name)));
+    let lines = headers.map(|(name, value)| format!("{}: {value}\r\n", header_case.format_header_name(name)));
     format!("HTTP/1.1 {}\r\n{}\r\n{body}", error.code.status(), lines.concat()).into()
 }
 
@@ -95,13 +99,13 @@ pub(crate) fn raw_error_response(error: &S3Error, request_id: &str, host_id: &st
 fn html_error_body(error: &S3Error, request_id: &str, host_id: &str) -> String {
     let status = error.code.status().to_string();
     let mut page = XmlDocument::without_namespace("html");
-    page.open("head").text("title", &status).close().open("body").text("h1", &status).open("ul");
+    page.open("head").text_element("title", &status).close().open("body").text_element("h1", &status).open("ul");
     let code_and_message = [("Code", error.code.as_str()), ("Message", error.message())];
     let details = error.details.iter().map(|(name, value)| (*name, value.as_str()));
     for (name, value) in
         code_and_message.into_iter().chain(details).chain([("RequestId", request_id), ("HostId", host_id)])
     {
-        page.text("li", &format!("{name}: {value}"));
+        page.text_element("li", &format!("{name}: {value}"));
     }
     page.finish_without_prolog()
 }
@@ -110,7 +114,7 @@ fn html_error_body(error: &S3Error, request_id: &str, host_id: &str) -> String {
 fn json_error_body(error: &S3Error, id: &str) -> String {
     let details = error.details.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     let [code, message, request_id] = [error.code.as_str(), error.message(), id].map(str::to_owned);
-    call::encode_body(&call::AdminErrorBody { code, message, request_id, details })
+    call::to_sorted_json(&call::AdminErrorBody { code, message, request_id, details })
 }
 
 #[cfg(test)]
@@ -131,7 +135,7 @@ mod tests {
 
     #[test]
     fn details_appear_in_both_xml_and_json() {
-        let wrong = S3Error::new(Code::AuthorizationHeaderMalformed).detail("Region", "eu-1");
+        let wrong = S3Error::new(Code::AuthorizationHeaderMalformed).with_detail("Region", "eu-1");
         let response = raw_error_response(&wrong, "ID", "HOST", HeaderCase::Aws);
         assert!(String::from_utf8_lossy(&response).contains("<Region>eu-1</Region>"));
         let parsed: serde_json::Value = serde_json::from_str(&json_error_body(&wrong, "ID")).unwrap();
@@ -147,7 +151,7 @@ mod tests {
         let json = error_response(&denied, ErrorFormat::Json, "/b", "ID", "HOST");
         assert_eq!(json.headers().get(header::CONTENT_TYPE).unwrap(), "application/json");
         assert_eq!(json.status(), StatusCode::FORBIDDEN);
-        let page = html_error_body(&S3Error::new(Code::NoSuchKey).detail("Key", "<script>"), "ID", "HOST");
+        let page = html_error_body(&S3Error::new(Code::NoSuchKey).with_detail("Key", "<script>"), "ID", "HOST");
         assert!(page.contains("<h1>404 Not Found</h1>") && page.contains("<li>Key: &lt;script&gt;</li>"), "{page}");
     }
 }

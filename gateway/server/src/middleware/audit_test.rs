@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_gateway_core::audit::{AuditDestinations, AuditLog};
 use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_protocol::auth::SignatureRules;
-use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, presign};
+use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, presigned_query};
 use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderValue, Method};
@@ -99,7 +99,7 @@ async fn the_signature_of_a_presigned_url_is_not_logged() {
     headers.insert("host", HeaderValue::from_static("localhost:9000"));
     let credentials = SigningCredentials { access_key: "KEYanna", secret_key: "secret of anna" };
     let unsigned = RequestToSign { method: &Method::GET, raw_path: "/annas", raw_query: "", headers: &headers };
-    let query = presign(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60);
+    let query = presigned_query(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60);
     let mut request = http::Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = format!("/annas?{query}").parse().unwrap();
     *request.headers_mut() = headers;

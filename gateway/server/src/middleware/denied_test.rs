@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use cairn_gateway_protocol::auth::SignatureRules;
-use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, sign_headers};
+use cairn_gateway_protocol::auth::sign::{
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers,
+};
 use cairn_gateway_protocol::operation::ResourceLevel;
 use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
 use cairn_gateway_protocol::table::{OPERATION_TABLE, OperationSelector, OperationSpec};
@@ -69,8 +71,10 @@ async fn start_server() -> SocketAddr {
         rights: vec![(carl.id, rights)],
         ..UserTable::default()
     };
-    for action in
-        OPERATION_TABLE.iter().flat_map(|spec| spec.actions(&RequestedVersion::Current)).collect::<BTreeSet<_>>()
+    for action in OPERATION_TABLE
+        .iter()
+        .flat_map(|spec| spec.required_actions(&RequestedVersion::Current))
+        .collect::<BTreeSet<_>>()
     {
         // Permission to delete versions is enough to call DeleteObjects.
         let excluded =
@@ -155,7 +159,7 @@ async fn send(
         let credentials = SigningCredentials { access_key: &access_key, secret_key: &secret_key };
         let rules = SignatureRules::for_s3("us-east-1");
         let now = cairn_storage_base::types::now_ms();
-        headers.extend(sign_headers(&unsigned, UNSIGNED_PAYLOAD, credentials, &rules, now).unwrap());
+        headers.extend(build_signature_headers(&unsigned, UNSIGNED_PAYLOAD, credentials, &rules, now).unwrap());
     }
     let separator = if query.is_empty() { "" } else { "?" };
     let mut head = format!("{method} {path}{separator}{query} HTTP/1.1\r\n");
@@ -203,7 +207,7 @@ async fn every_operation_requires_its_own_action() {
     let address = start_server().await;
     let location = OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::GetBucketLocation).unwrap();
     for spec in OPERATION_TABLE.iter().filter(|spec| spec.is_implemented()) {
-        let actions = spec.actions(&RequestedVersion::Current);
+        let actions = spec.required_actions(&RequestedVersion::Current);
         assert!(!actions.is_empty(), "{:?}", spec.operation);
         for action in actions {
             let is_open_to_all_users = matches!(

@@ -22,7 +22,7 @@ impl ValidateRequest<Body> for HeadLimits {
 }
 
 pub(crate) fn plain_http_error() -> S3Error {
-    S3Error::with(Code::BadRequest, "The request was sent over HTTP, but this port accepts only HTTPS.")
+    S3Error::with_message(Code::BadRequest, "The request was sent over HTTP, but this port accepts only HTTPS.")
 }
 
 fn check_request_head(request: &Request) -> Result<(), S3Error> {
@@ -43,13 +43,13 @@ fn check_request_head(request: &Request) -> Result<(), S3Error> {
     }
     let max_len = exchange.server.gateway.settings().bounds.url_len;
     if uri.path_and_query().is_some_and(|url| url.as_str().len() > max_len) {
-        return Err(S3Error::with(Code::InvalidURI, format!("The URL is longer than {max_len} bytes.")));
+        return Err(S3Error::with_message(Code::InvalidURI, format!("The URL is longer than {max_len} bytes.")));
     }
     Ok(())
 }
 
 pub(super) fn head_too_large_error(limits: &ServerLimits) -> S3Error {
     S3Error::new(Code::RequestHeaderSectionTooLarge)
-        .detail("MaxSizeAllowed", limits.head_bytes.to_string())
-        .detail("MaxHeadersAllowed", limits.headers.to_string())
+        .with_detail("MaxSizeAllowed", limits.head_bytes.to_string())
+        .with_detail("MaxHeadersAllowed", limits.headers.to_string())
 }

@@ -66,7 +66,7 @@ pub(super) fn pace_and_drain<S: InnerService>(
     let upload = has_body.then(|| {
         let limits = &exchange.server.hooks.limits;
         let pace = MinRateTimer::new(limits.min_rate, limits.read_window)
-            .with_shutdown(exchange.server.shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
+            .with_shutdown_stall_limit(exchange.server.shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
         let (inbound, handle) = InboundBody::new(std::mem::take(request.body_mut()), pace);
         *request.body_mut() = axum::body::Body::new(inbound);
         ReceivedBytesGuard { exchange, handle }
@@ -75,8 +75,8 @@ pub(super) fn pace_and_drain<S: InnerService>(
     async move {
         let Ok(mut response) = response.await;
         if let Some(upload) = &upload {
-            let body_state = upload.handle.drain_remainder(expects_continue).await;
-            upload.exchange.facts().body_state = body_state;
+            let body_state = upload.handle.drain_remainder_if_small(expects_continue).await;
+            upload.exchange.lock_facts().body_state = body_state;
             must_close |= body_state != BodyState::Finished;
         }
         if must_close {
@@ -94,7 +94,7 @@ struct ReceivedBytesGuard {
 
 impl Drop for ReceivedBytesGuard {
     fn drop(&mut self) {
-        self.exchange.facts().received_bytes = self.handle.received_bytes();
+        self.exchange.lock_facts().received_bytes = self.handle.received_bytes();
     }
 }
 
@@ -166,7 +166,7 @@ impl<B: Body<Data = Bytes> + Unpin> InboundBodyHandle<B> {
 
     /// Drains the rest of the body after the operation, if the rest is small. Never sends `100 Continue` to a client
     /// that is waiting for it.
-    pub(crate) async fn drain_remainder(&self, expects_continue: bool) -> BodyState {
+    pub(crate) async fn drain_remainder_if_small(&self, expects_continue: bool) -> BodyState {
         self.drain_remainder_within(expects_continue, DRAIN_TIMEOUT).await
     }
 
@@ -228,17 +228,23 @@ mod tests {
         let (mut body, body_handle) = wrap_inbound(zero_body(10));
         while body.frame().await.is_some() {}
         drop(body);
-        assert_eq!((body_handle.received_bytes(), body_handle.drain_remainder(false).await), (10, BodyState::Finished));
+        assert_eq!(
+            (body_handle.received_bytes(), body_handle.drain_remainder_if_small(false).await),
+            (10, BodyState::Finished)
+        );
     }
 
     #[tokio::test]
     async fn a_small_remainder_is_drained_and_a_large_one_is_not() {
         let (unread, body_handle) = wrap_inbound(zero_body(1 << 20));
         drop(unread);
-        assert_eq!((body_handle.drain_remainder(false).await, body_handle.received_bytes()), (BodyState::Finished, 0));
+        assert_eq!(
+            (body_handle.drain_remainder_if_small(false).await, body_handle.received_bytes()),
+            (BodyState::Finished, 0)
+        );
         let (unread, body_handle) = wrap_inbound(zero_body((1 << 20) + 1));
         drop(unread);
-        assert_eq!(body_handle.drain_remainder(false).await, BodyState::Unread((1 << 20) + 1));
+        assert_eq!(body_handle.drain_remainder_if_small(false).await, BodyState::Unread((1 << 20) + 1));
     }
 
     #[tokio::test]
@@ -246,14 +252,14 @@ mod tests {
         let frames = futures::stream::repeat_with(|| Ok::<_, hyper::Error>(Frame::data(Bytes::from(vec![0; 1 << 16]))));
         let (unread, body_handle) = wrap_inbound(StreamBody::new(Box::pin(frames)));
         drop(unread);
-        assert_eq!(body_handle.drain_remainder(false).await, BodyState::Unread(MAX_DRAIN_LEN));
+        assert_eq!(body_handle.drain_remainder_if_small(false).await, BodyState::Unread(MAX_DRAIN_LEN));
     }
 
     #[tokio::test]
     async fn an_unread_body_does_not_trigger_100_continue() {
         let (unread, body_handle) = wrap_inbound(zero_body(10));
         drop(unread);
-        assert_eq!(body_handle.drain_remainder(true).await, BodyState::NotBegun);
+        assert_eq!(body_handle.drain_remainder_if_small(true).await, BodyState::NotBegun);
     }
 
     #[tokio::test]

@@ -81,8 +81,11 @@ impl GatewayService {
             // No layer applies backpressure, so the stack is always ready.
             let response = exchange.context.enter(|| stack.call(request));
             let Ok(response) = exchange.context.scope(response).await;
-            let body_state = exchange.facts().body_state;
-            HandledRequest { response: OutboundBody::wrap(response, exchange, in_flight), left: body_state }
+            let body_state = exchange.lock_facts().body_state;
+            HandledRequest {
+                response: OutboundBody::wrap_with_logging(response, exchange, in_flight),
+                left: body_state,
+            }
         }
     }
 
@@ -91,13 +94,13 @@ impl GatewayService {
         let error = match status {
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_limits::head_too_large_error(&self.state.hooks.limits),
             StatusCode::URI_TOO_LONG => Code::InvalidURI.into(),
-            _ => S3Error::with(Code::BadRequest, "An error occurred when parsing the HTTP request."),
+            _ => S3Error::with_message(Code::BadRequest, "An error occurred when parsing the HTTP request."),
         };
         let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", Some(peer), &HeaderMap::new());
-        tracing::debug!(request_id = exchange.id(), %error, "failed to parse HTTP request");
-        let message = render::raw_error_response(&error, exchange.id(), &self.state.host_id, header_case);
+        tracing::debug!(request_id = exchange.request_id(), %error, "failed to parse HTTP request");
+        let message = render::raw_error_response(&error, exchange.request_id(), &self.state.host_id, header_case);
         let status = exchange.record_and_render_error(error).status().as_u16();
-        let facts = exchange.facts();
+        let facts = exchange.lock_facts();
         facts.trail.record_response(&ResponseSummary {
             operation: facts.operation,
             status,

@@ -100,16 +100,16 @@ impl Drop for InFlightGuard {
 
 impl OutboundBody {
     /// Gives a response its request id, and a body that logs the request when it ends.
-    pub(super) fn wrap(
+    pub(super) fn wrap_with_logging(
         mut response: Response<axum::body::Body>,
         exchange: Exchange,
         in_flight: InFlightGuard,
     ) -> Response<Self> {
-        if let Ok(id) = HeaderValue::from_str(exchange.id()) {
+        if let Ok(id) = HeaderValue::from_str(exchange.request_id()) {
             response.headers_mut().insert(REQUEST_ID, id);
         }
         let status = response.status();
-        let mut facts = exchange.facts();
+        let mut facts = exchange.lock_facts();
         facts.trail.record_version_id(response.headers().get(VERSION_ID));
         let received = facts.received_bytes;
         let reservation = facts.reservation.take();
@@ -132,7 +132,7 @@ impl OutboundBody {
         })
     }
 
-    /// Like [`Self::wrap`], for a request that no gateway has seen.
+    /// Like [`Self::wrap_with_logging`], for a request that no gateway has seen.
     pub(crate) fn wrap_unlogged(mut response: Response<axum::body::Body>, id: RequestId) -> Response<Self> {
         if let Ok(id) = HeaderValue::from_str(id.as_str()) {
             response.headers_mut().insert(REQUEST_ID, id);
@@ -189,7 +189,7 @@ impl Drop for OutboundBody {
     fn drop(&mut self) {
         let Some(exchange) = &self.exchange else { return };
         let elapsed = exchange.started.elapsed();
-        let mut facts = exchange.facts();
+        let mut facts = exchange.lock_facts();
         if let Some(entry) = &mut facts.access_log {
             (entry.ended.sent, entry.ended.total_ms) = (self.sent_bytes, milliseconds(elapsed));
         }
@@ -209,7 +209,7 @@ impl Drop for OutboundBody {
             cairn_gateway_core::traffic::record_request(operation, status, received, sent, latency);
         }
         tracing::debug!(
-            request_id = exchange.id(),
+            request_id = exchange.request_id(),
             operation,
             bucket = facts.bucket,
             status,

@@ -32,7 +32,7 @@ pub(super) fn add_cors_headers<S: InnerService>(
     let response = inner.call(request);
     async move {
         let Ok(mut response) = response.await;
-        let cross_origin = exchange.facts().cross_origin.take();
+        let cross_origin = exchange.lock_facts().cross_origin.take();
         // Do not spend a bucket lookup on a client that is being throttled.
         if let Some(cross_origin) = cross_origin.filter(|_| response.status() != StatusCode::SERVICE_UNAVAILABLE) {
             Box::pin(cross_origin.add_cors_headers(&exchange.server.gateway, response.headers_mut())).await;
@@ -53,9 +53,9 @@ pub(super) fn render_and_reserve<S: InnerService>(
         let Ok(response) = response.await;
         let mut result = into_handler_result(response);
         if let Some(len) = result.as_ref().ok().and_then(|response| len_to_reserve(&exchange, response)) {
-            match Box::pin(exchange.server.gateway.data_path().reserve_response(len)).await {
+            match Box::pin(exchange.server.gateway.data_path().reserve_response_memory(len)).await {
                 None => result = Err(Code::SlowDown.into()),
-                reservation => exchange.facts().reservation = reservation,
+                reservation => exchange.lock_facts().reservation = reservation,
             }
         }
         finalize_response(&exchange, result, is_head)
@@ -65,7 +65,7 @@ pub(super) fn render_and_reserve<S: InnerService>(
 fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) -> Response {
     let mut response = result.unwrap_or_else(|error| {
         let error = {
-            let facts = exchange.facts();
+            let facts = exchange.lock_facts();
             compatibility::add_acl_advice(&exchange.server.gateway, error, facts.operation, &facts.bucket)
         };
         exchange.record_and_render_error(error)
@@ -73,14 +73,14 @@ fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) 
     if let Some(deferred) = response.extensions_mut().remove::<DeferredReply>() {
         let exchange = exchange.clone();
         let render = move |error: &S3Error| {
-            let mut facts = exchange.facts();
+            let mut facts = exchange.lock_facts();
             facts.trail.record_error(error.code);
             facts.error = Some(Box::new(error.clone()));
-            xml::error_document(error, &facts.resource, exchange.id(), &exchange.server.host_id)
+            xml::error_document(error, &facts.resource, exchange.request_id(), &exchange.server.host_id)
         };
-        *response.body_mut() = deferred.into_body(render).unwrap_or_default();
+        *response.body_mut() = deferred.spawn_into_body(render).unwrap_or_default();
     }
-    if exchange.facts().is_region_discovery {
+    if exchange.lock_facts().is_region_discovery {
         compatibility::add_region_header(&exchange.server.signature_rules, response.headers_mut());
     }
     retry::add_delay_headers(&mut response);
@@ -94,14 +94,14 @@ fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) 
 /// data is accounted for in the read path instead.
 fn len_to_reserve(exchange: &Exchange, response: &Response) -> Option<u64> {
     let is_object = || {
-        exchange.facts().operation == Operation::GetObject.as_str()
+        exchange.lock_facts().operation == Operation::GetObject.as_str()
             && response.extensions().get::<InMemoryPage>().is_none()
     };
     response.body().size_hint().exact().filter(|len| *len > SMALL_RESPONSE_LEN && !is_object())
 }
 
 /// Turns a panic into an `InternalError` for that request only.
-pub(super) fn panic_response(_: Box<dyn Any + Send>) -> Response {
+pub(super) fn log_panic_and_respond(_: Box<dyn Any + Send>) -> Response {
     let id = current_request_id();
     tracing::error!(
         request_id = id.as_ref().map(|id| id.as_str()),

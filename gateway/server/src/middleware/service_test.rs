@@ -2,7 +2,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_protocol::auth::SignatureRules;
-use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, payload_hash, presign, sign_headers};
+use cairn_gateway_protocol::auth::sign::{
+    RequestToSign, SigningCredentials, build_signature_headers, payload_hash, presigned_query,
+};
 use cairn_gateway_protocol::xml;
 use cairn_gateway_testing::FakeCluster;
 use cairn_storage_api::meta::record::DirectoryState;
@@ -106,7 +108,8 @@ impl ServiceFixture {
             let unsigned = RequestToSign { method: &method, raw_path, raw_query, headers: &headers };
             let hash = payload_hash(body.as_bytes());
             headers.extend(
-                sign_headers(&unsigned, &hash, credentials, &SignatureRules::for_s3(region), now_ms()).unwrap(),
+                build_signature_headers(&unsigned, &hash, credentials, &SignatureRules::for_s3(region), now_ms())
+                    .unwrap(),
             );
         }
         let mut request = http::Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
@@ -229,7 +232,7 @@ async fn the_admin_api_rejects_presigned_urls() {
         headers.insert("host", HeaderValue::from_static("localhost:9000"));
         let unsigned = RequestToSign { method: &Method::GET, raw_path: path, raw_query: "", headers: &headers };
         let credentials = SigningCredentials { access_key: "KEYroot", secret_key: "secret of root" };
-        let query = presign(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60);
+        let query = presigned_query(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60);
         let mut request = http::Request::new(Full::new(Bytes::new()));
         *request.uri_mut() = format!("{path}?{query}").parse().unwrap();
         *request.headers_mut() = headers;

@@ -46,7 +46,7 @@ pub(super) fn build_stack(state: &ServerState) -> RouteService {
         .layer(around_layer(responses::add_cors_headers))
         .layer(around_layer(responses::render_and_reserve))
         .map_response(|response: Response<_>| response.map(Body::new))
-        .layer(CatchPanicLayer::custom(responses::panic_response))
+        .layer(CatchPanicLayer::custom(responses::log_panic_and_respond))
         .layer(ValidateRequestHeaderLayer::custom(head_limits::HeadLimits))
         .layer(SetSensitiveRequestHeadersLayer::new(SECRET_HEADERS))
         .service_fn(api::handle);

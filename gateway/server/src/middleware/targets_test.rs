@@ -12,7 +12,7 @@ use base64::Engine;
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::auth::sign::{
-    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, presign, sign_headers, uri_encode,
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers, presigned_query, uri_encode,
 };
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::operation::ResourceLevel;
@@ -241,10 +241,10 @@ fn sign_request(method_of_signing: SigningMethod, shape: &RequestShape, host: &s
     let mut query = shape.query.to_owned();
     let added = match method_of_signing {
         SigningMethod::Header => {
-            sign_headers(&unsigned, UNSIGNED_PAYLOAD, OWNER_CREDENTIALS, &rules, now_ms()).unwrap()
+            build_signature_headers(&unsigned, UNSIGNED_PAYLOAD, OWNER_CREDENTIALS, &rules, now_ms()).unwrap()
         }
         SigningMethod::Presigned => {
-            query = presign(&unsigned, OWNER_CREDENTIALS, &rules, now_ms(), 60);
+            query = presigned_query(&unsigned, OWNER_CREDENTIALS, &rules, now_ms(), 60);
             Vec::new()
         }
         SigningMethod::Header2 => {

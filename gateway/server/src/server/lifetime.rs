@@ -31,7 +31,7 @@ impl ConnectionLifetime<'_> {
     ) -> hyper::Result<()> {
         // Polling a token takes its lock, so each connection has its own.
         let mut shutdown = pin!(self.shutdown_token.child_token().cancelled_owned().fuse());
-        let mut timed_phase = state.phase();
+        let mut timed_phase = state.phase_and_request_count();
         let opened = Instant::now();
         let expiry_for = |(phase, requests)| async move {
             if phase == ConnectionPhase::Head && requests == 0 {
@@ -50,7 +50,7 @@ impl ConnectionLifetime<'_> {
             if let Poll::Ready(result) = connection.as_mut().poll(cx) {
                 return Poll::Ready(result);
             }
-            let current = state.phase();
+            let current = state.phase_and_request_count();
             if current != timed_phase {
                 timed_phase = current;
                 expiry.set(expiry_for(current));

@@ -102,12 +102,12 @@ pub fn serve_with_options(
     Box::pin(async move {
         let options = StartupOptions { tls: hooks.tls.clone(), ..StartupOptions::new(hooks.limits, options) };
         let (startup, serving) = serve_during_startup(ports, options, shutdown);
-        startup.finish(gateway, hooks);
+        startup.start_serving(gateway, hooks);
         serving.await;
     })
 }
 
-/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`StartupHandle::finish`] supplies one,
+/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`StartupHandle::start_serving`] supplies one,
 /// the server responds to health checks, and tells other clients why it is not ready. Must be called within a Tokio
 /// runtime.
 #[inline(never)]
@@ -240,7 +240,7 @@ async fn serve_connection(
     };
     let handle = move |request| {
         handle_request(&handler, request, certificate.clone(), level).map(move |mut handled| {
-            header_case.apply(&mut handled.response);
+            header_case.apply_to_response(&mut handled.response);
             handled
         })
     };
@@ -283,7 +283,7 @@ async fn negotiate_tls(
             () = lifetime.wait_for_expiry(ConnectionPhase::New) => return Err(std::io::ErrorKind::TimedOut.into()),
         }
         // A connection without a slot serves only one request, so it is not offered HTTP/2.
-        tls.accept(socket, lifetime.slot.is_some()).await
+        tls.handshake_or_plaintext(socket, lifetime.slot.is_some()).await
     });
     let error = match context.shutdown_token.run_until_cancelled(opening).await? {
         Ok(Ok(opened)) => return opened,

@@ -110,12 +110,12 @@ impl StartupHandle {
     }
 
     /// Reports work that ends by itself. `reason` is one or more sentences, and must reveal nothing about the deployment.
-    pub fn report_work(&self, reason: &'static str) {
+    pub fn report_startup_work(&self, reason: &'static str) {
         self.report_progress(StartupProgress { reason, hold_until: self.0.max_hold_until });
     }
 
-    /// Like [`Self::report_work`], for a wait that depends on other processes or on the operator.
-    pub fn report_wait(&self, reason: &'static str) {
+    /// Like [`Self::report_startup_work`], for a wait that depends on other processes or on the operator.
+    pub fn report_startup_blocked(&self, reason: &'static str) {
         self.report_progress(StartupProgress {
             reason,
             hold_until: self.0.max_hold_until.min(Instant::now() + BLOCKED_HOLD_TIME),
@@ -131,7 +131,7 @@ impl StartupHandle {
     /// Passes the held requests, and all later ones, to `gateway`. The certificates of `hooks` replace
     /// [provisional](TlsTerminator::provisional) ones. Only the first call has an effect.
     #[inline(never)]
-    pub fn finish(&self, gateway: Gateway, hooks: ServerHooks) {
+    pub fn start_serving(&self, gateway: Gateway, hooks: ServerHooks) {
         let state = &self.0;
         state.running.get_or_init(|| {
             // Set this before the first request, because the cluster level decides which master key encrypts secrets.
@@ -193,13 +193,13 @@ pub(super) struct PortHandler {
 }
 
 impl PortHandler {
-    fn service(&self) -> Option<&GatewayService> {
+    fn service_if_started(&self) -> Option<&GatewayService> {
         let running = self.startup.0.running.get()?;
         Some(running.console.as_ref().filter(|_| self.is_console).unwrap_or(&running.s3))
     }
 
     pub fn serve(&self, request: Request<Body>, level: ServiceLevel) -> impl Future<Output = HandledRequest> + use<> {
-        match self.service() {
+        match self.service_if_started() {
             Some(service) => Either::Left(service.serve(request, level)),
             None => Either::Right(Box::pin(self.clone().serve_during_startup(request, level))),
         }
@@ -207,7 +207,7 @@ impl PortHandler {
 
     /// See [`GatewayService::parse_error_response`].
     pub fn parse_error_response(&self, status: StatusCode, peer: RemotePeer, header_case: HeaderCase) -> Bytes {
-        match self.service() {
+        match self.service_if_started() {
             Some(service) => service.parse_error_response(status, peer, header_case),
             None => render::raw_error_response(&Code::BadRequest.into(), RequestId::random().as_str(), "", header_case),
         }
@@ -220,7 +220,7 @@ impl PortHandler {
         let kind = api::classify_during_startup(port, &state.routing, &mut head);
         if level == ServiceLevel::Full && matches!(kind, StartupRequest::Other(_)) {
             self.startup.wait_for_gateway().await;
-            if let Some(service) = self.service() {
+            if let Some(service) = self.service_if_started() {
                 return service.serve(Request::from_parts(head, body), level).await;
             }
         }
@@ -234,7 +234,9 @@ impl PortHandler {
             StartupRequest::Ready => {
                 (StatusCode::SERVICE_UNAVAILABLE, format!("not ready\n{message}\n")).into_response()
             }
-            StartupRequest::Other(format) => render_error(S3Error::with(Code::ServiceUnavailable, message), format),
+            StartupRequest::Other(format) => {
+                render_error(S3Error::with_message(Code::ServiceUnavailable, message), format)
+            }
         };
         retry::add_delay_headers(&mut response);
         response.headers_mut().insert(header::SERVER, HeaderValue::from_static("Cairn"));

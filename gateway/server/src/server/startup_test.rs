@@ -51,7 +51,7 @@ async fn a_waiting_process_gives_its_reason_in_the_format_of_each_api() {
         ("POST s3.test/?Action=AssumeRole", "<ErrorResponse"),
         ("GET bucket.web.test/_cairn/health/live", "<h1>503 Service Unavailable</h1>"),
     ] {
-        handler.startup.report_wait(REASON);
+        handler.startup.report_startup_blocked(REASON);
         let response = send(&handler, request, ServiceLevel::Full).await;
         assert!(response.starts_with("503"), "{response}");
         assert!([expected, REASON, "retry-after"].iter().all(|part| response.contains(part)), "{response}");
@@ -64,11 +64,11 @@ async fn a_held_request_is_served_as_soon_as_the_gateway_runs() {
     let handler = starting_handler();
     let started = Instant::now();
     let start = async {
-        handler.startup.report_wait(REASON);
+        handler.startup.report_startup_blocked(REASON);
         sleep(BLOCKED_HOLD_TIME / 2).await;
-        handler.startup.report_work("It works.");
+        handler.startup.report_startup_work("It works.");
         sleep(MAX_HOLD_TIME / 2).await;
-        handler.startup.finish(FakeCluster::default().gateway(), ServerHooks::default());
+        handler.startup.start_serving(FakeCluster::default().gateway(), ServerHooks::default());
     };
     let (response, ()) = tokio::join!(send(&handler, "GET s3.test/", ServiceLevel::Full), start);
     assert!(response.starts_with("403") && started.elapsed() < MAX_HOLD_TIME, "{response}");

@@ -65,7 +65,7 @@ impl ConnectionState {
     }
 
     /// Returns the phase, and the number of requests started, which distinguishes repetitions of a phase.
-    pub(super) fn phase(&self) -> (ConnectionPhase, u64) {
+    pub(super) fn phase_and_request_count(&self) -> (ConnectionPhase, u64) {
         let is_active = self.active_requests.load(Ordering::Relaxed) > 0;
         (
             if is_active { ConnectionPhase::Request } else { *self.phase.lock() },
@@ -73,7 +73,7 @@ impl ConnectionState {
         )
     }
 
-    fn advance_phase(&self, from: &[ConnectionPhase], to: ConnectionPhase) {
+    fn set_phase_if_in(&self, from: &[ConnectionPhase], to: ConnectionPhase) {
         let mut phase = self.phase.lock();
         if from.contains(&phase) {
             *phase = to;
@@ -171,7 +171,7 @@ impl Http1Stream {
         true
     }
 
-    fn poll_replacement(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write_replacement(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.replacement.is_empty() {
             match ready!(Pin::new(&mut self.inner).poll_write(cx, &self.replacement))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -189,7 +189,7 @@ impl Http1Stream {
         let lingering = self.lingering.get_or_insert_with(|| LingerState {
             deadline: Box::pin(sleep(MAX_LINGER_TIME)),
             pace: MinRateTimer::new(min_rate, LINGER_STALL_TIMEOUT)
-                .with_shutdown(self.state.shutdown_token.clone(), SHUTDOWN_LINGER_TIMEOUT),
+                .with_shutdown_stall_limit(self.state.shutdown_token.clone(), SHUTDOWN_LINGER_TIMEOUT),
             remaining,
         });
         let mut scratch = [0; 16 << 10];
@@ -222,7 +222,7 @@ impl AsyncRead for Http1Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { inner, read_budget, state, .. } = &mut *self;
         ready!(read_budget.poll_read(Pin::new(inner), cx, buf))?;
-        state.advance_phase(&[ConnectionPhase::New, ConnectionPhase::Idle], ConnectionPhase::Head);
+        state.set_phase_if_in(&[ConnectionPhase::New, ConnectionPhase::Idle], ConnectionPhase::Head);
         Poll::Ready(Ok(()))
     }
 }
@@ -230,7 +230,7 @@ impl AsyncRead for Http1Stream {
 impl AsyncWrite for Http1Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         *self.state.phase.lock() = ConnectionPhase::Request;
-        ready!(self.poll_replacement(cx))?;
+        ready!(self.poll_write_replacement(cx))?;
         if self.try_replace_hyper_error(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
@@ -243,7 +243,7 @@ impl AsyncWrite for Http1Stream {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         *self.state.phase.lock() = ConnectionPhase::Request;
-        ready!(self.poll_replacement(cx))?;
+        ready!(self.poll_write_replacement(cx))?;
         // hyper's own error responses have no body, so they fit in one slice.
         let first = bufs.iter().find(|buf| !buf.is_empty());
         if let Some(first) = first
@@ -263,11 +263,11 @@ impl AsyncWrite for Http1Stream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_replacement(cx))?;
+        ready!(self.poll_write_replacement(cx))?;
         // hyper flushes only after writing out its whole buffer.
         self.flushed_at_request = self.request_count_if_idle();
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        self.state.advance_phase(&[ConnectionPhase::Request], ConnectionPhase::Idle);
+        self.state.set_phase_if_in(&[ConnectionPhase::Request], ConnectionPhase::Idle);
         Poll::Ready(Ok(()))
     }
 
@@ -275,7 +275,7 @@ impl AsyncWrite for Http1Stream {
         let this = &mut *self;
         if this.lingering.is_none() {
             *this.state.phase.lock() = ConnectionPhase::Closing;
-            ready!(this.poll_replacement(cx))?;
+            ready!(this.poll_write_replacement(cx))?;
             ready!(Pin::new(&mut this.inner).poll_shutdown(cx))?;
             if this.state.unread_bytes.load(Ordering::Relaxed) == 0 {
                 return Poll::Ready(Ok(()));

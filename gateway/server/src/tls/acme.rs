@@ -111,7 +111,7 @@ impl AcmeClient {
     ) -> Result<(Self, Option<TlsCertificate>), TlsError> {
         let hash = blake3::hash(settings.directory.as_str().as_bytes()).to_hex();
         let state_dir = settings.state.join(format!("{}-{hash:.8}", settings.directory.host_str().unwrap_or_default()));
-        durable::create_dir(&state_dir).map_err(|error| TlsError::file(&state_dir, &error))?;
+        durable::create_dir(&state_dir).map_err(|error| TlsError::for_file(&state_dir, &error))?;
         let listener = match settings.http {
             Some(address) => Some(TcpListener::bind(address).await.map_err(|error| TlsError::Listen(address, error))?),
             None => None,
@@ -135,7 +135,7 @@ impl AcmeClient {
     }
 
     async fn renewal_loop(&self, tls: &TlsTerminator) {
-        let mut delay = self.resume_backoff(tls).await;
+        let mut delay = self.wait_out_saved_backoff(tls).await;
         let mut unsaved = None;
         loop {
             let remaining = self.time_until_renewal(tls);
@@ -182,7 +182,7 @@ impl AcmeClient {
     }
 
     /// Waits out any backoff that a previous process started for the same domains, and returns the next delay.
-    async fn resume_backoff(&self, tls: &TlsTerminator) -> Duration {
+    async fn wait_out_saved_backoff(&self, tls: &TlsTerminator) -> Duration {
         let file = self.state_dir.join(BACKOFF_FILE);
         let read = move || {
             let attempt = match text_file::read(&file) {
@@ -270,7 +270,7 @@ impl AcmeClient {
         self.publish_challenges(&mut order).await?;
         if order.poll_ready(&ORDER_POLLING).await? != OrderStatus::Ready {
             self.check_authorization_count(&mut order)?;
-            return Err(challenge_error(&mut order).await.unwrap_or_else(|| "the ACME order is invalid".into()));
+            return Err(fetch_challenge_error(&mut order).await.unwrap_or_else(|| "the ACME order is invalid".into()));
         }
         let key = order.finalize().await?;
         Ok(key + &order.poll_certificate(&ORDER_POLLING).await?)
@@ -308,12 +308,12 @@ impl AcmeClient {
         let read = move || {
             let text = match text_file::read(&file) {
                 Err(error) if error.is_not_found() => None,
-                text => Some(text.map_err(|error| TlsError::file(&file, &error.problem))?),
+                text => Some(text.map_err(|error| TlsError::for_file(&file, &error.problem))?),
             };
             // Discard the parser's error message, which may quote the private key.
             let parsed = text.map(|text| serde_json::from_str(&text)).transpose();
             parsed.map_err(|_| {
-                TlsError::file(&file, &"the file contains no valid ACME account; remove it to register a new one")
+                TlsError::for_file(&file, &"the file contains no valid ACME account; remove it to register a new one")
             })
         };
         match spawn_blocking(read).await?? {
@@ -341,14 +341,14 @@ impl AcmeClient {
         let file = self.state_dir.join(name);
         let write = move || {
             durable::write_atomic(&file, text.as_bytes(), durable::PRIVATE_MODE)
-                .map_err(|error| TlsError::file(&file, &error))
+                .map_err(|error| TlsError::for_file(&file, &error))
         };
         Ok(spawn_blocking(write).await??)
     }
 }
 
 /// Returns the ACME server's error for the first failed challenge of an order.
-async fn challenge_error(order: &mut Order) -> Option<AcmeFailure> {
+async fn fetch_challenge_error(order: &mut Order) -> Option<AcmeFailure> {
     let mut authorizations = order.authorizations();
     loop {
         let mut authorization = authorizations.next().await?.ok()?;

@@ -59,8 +59,8 @@ impl TlsCertificate {
     /// Parses a certificate chain and a private key in PEM format. `files` are the paths that they were read from, or
     /// will be written to.
     pub(super) fn from_pem(files: &TlsPemFiles, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let bad_certificate = |problem: &dyn ToString| TlsError::file(&files.certificate, problem);
-        let bad_key = |problem: &dyn ToString| TlsError::file(&files.key, problem);
+        let bad_certificate = |problem: &dyn ToString| TlsError::for_file(&files.certificate, problem);
+        let bad_key = |problem: &dyn ToString| TlsError::for_file(&files.key, problem);
         let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|error| bad_certificate(&error))?;
         let first = chain.first().ok_or_else(|| bad_certificate(&"the file contains no certificate in PEM format"))?;
@@ -131,8 +131,8 @@ pub fn is_valid_host(text: &str) -> bool {
 
 /// Reads a PEM file and returns its decoded text.
 pub(super) fn read_pem_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let pem = TextFile::open(path, MAX_FILE_BYTES).and_then(|file| file.decode_pem());
-    Ok(pem.map_err(|error| TlsError::file(path, &error.problem))?.as_bytes().to_vec())
+    let pem = TextFile::read_bounded(path, MAX_FILE_BYTES).and_then(|file| file.decode_pem());
+    Ok(pem.map_err(|error| TlsError::for_file(path, &error.problem))?.as_bytes().to_vec())
 }
 
 fn warn_if_key_is_exposed(key: &Path) {

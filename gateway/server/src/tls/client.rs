@@ -45,7 +45,7 @@ fn common_name(certificate: &[u8]) -> Option<String> {
 /// Builds the verifier for client certificates. It accepts clients without a certificate, and certificates that are
 /// signed by a CA in the PEM file `file` and not listed in any of that file's revocation lists.
 pub(super) fn build_client_verifier(file: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let file_error = |problem: &dyn ToString| TlsError::file(file, problem);
+    let file_error = |problem: &dyn ToString| TlsError::for_file(file, problem);
     let text = read_pem_file(file)?;
     let mut roots = RootCertStore::empty();
     for authority in CertificateDer::pem_slice_iter(&text) {

@@ -79,7 +79,7 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    fn file(file: &Path, problem: &dyn ToString) -> Self {
+    fn for_file(file: &Path, problem: &dyn ToString) -> Self {
         Self::File { file: file.to_owned(), problem: problem.to_string() }
     }
 }
@@ -201,7 +201,11 @@ impl TlsTerminator {
     }
 
     /// Performs the TLS handshake if the client starts one. Returns `None` for an ACME tls-alpn-01 validation.
-    pub(super) async fn accept(&self, socket: PacedSocket, allows_http2: bool) -> io::Result<Option<NegotiatedStream>> {
+    pub(super) async fn handshake_or_plaintext(
+        &self,
+        socket: PacedSocket,
+        allows_http2: bool,
+    ) -> io::Result<Option<NegotiatedStream>> {
         if socket.peek_byte().await?.ok_or(io::ErrorKind::UnexpectedEof)? != HANDSHAKE_RECORD_TYPE {
             return Ok(Some(NegotiatedStream::plain(socket)));
         }
@@ -261,7 +265,7 @@ impl TlsTerminator {
                 self.served.warn_of_expiry();
                 next_notice = Instant::now() + DAY;
             }
-            let is_requested = timer.wait().await;
+            let is_requested = timer.wait_for_poll_or_reload().await;
             let Some(current) = self.run_blocking(|served| hash_files(&served.files)).await else { continue };
             // The files are not written atomically together: the key may be new while the certificate is still old.
             let is_settled = std::mem::replace(&mut last_seen, current) == current || is_requested;
@@ -320,10 +324,12 @@ impl ServedCertificates {
         for (index, files) in self.files.iter().enumerate() {
             let now = now_seconds();
             let loaded = TlsCertificate::load(files).and_then(|new| match new {
-                _ if new.not_after <= now => Err(TlsError::file(&files.certificate, &"the certificate has expired")),
+                _ if new.not_after <= now => {
+                    Err(TlsError::for_file(&files.certificate, &"the certificate has expired"))
+                }
                 // A later poll loads it once it becomes valid.
                 _ if new.not_before > now => {
-                    Err(TlsError::file(&files.certificate, &"the certificate is not valid yet"))
+                    Err(TlsError::for_file(&files.certificate, &"the certificate is not valid yet"))
                 }
                 _ => Ok(new),
             });

@@ -16,7 +16,7 @@ const MAX_WRITE_BYTES: usize = 256 << 10;
 pub(super) struct BoundedTlsStream(pub TlsStream<BufReader<PacedSocket>>);
 
 impl BoundedTlsStream {
-    fn writer(&mut self) -> Pin<&mut impl AsyncWrite> {
+    fn limit_buffer_and_pin(&mut self) -> Pin<&mut impl AsyncWrite> {
         self.0.get_mut().1.set_buffer_limit(Some(max_buffer_len().min(MAX_WRITE_BYTES)));
         Pin::new(&mut self.0)
     }
@@ -30,7 +30,7 @@ impl AsyncRead for BoundedTlsStream {
 
 impl AsyncWrite for BoundedTlsStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.writer().poll_write(cx, buf)
+        self.limit_buffer_and_pin().poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -38,7 +38,7 @@ impl AsyncWrite for BoundedTlsStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.writer().poll_write_vectored(cx, bufs)
+        self.limit_buffer_and_pin().poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {

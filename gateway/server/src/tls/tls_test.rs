@@ -333,7 +333,7 @@ async fn a_tls_client_that_stops_reading_is_disconnected() {
     for flushes in [false, true] {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let opening = tls.accept(PacedSocket::new(stream, 1, Duration::from_millis(500)), true);
+        let opening = tls.handshake_or_plaintext(PacedSocket::new(stream, 1, Duration::from_millis(500)), true);
         let host = ServerName::try_from("localhost").unwrap();
         let (opened, client) = tokio::join!(opening, connector(&[&files], &[&TLS13], &[]).connect(host, client));
         let opened = opened.unwrap().unwrap();

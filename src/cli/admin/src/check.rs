@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::AdminEndpoint;
-use cairn_cli_common::{errln, json::print_json_or_text, terminal::print};
+use cairn_cli_common::{errln, json::print_json_or_text, terminal::print_or_exit};
 use cairn_gateway_admin_types::chunks::{self, ObjectPlacement};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
@@ -72,7 +72,7 @@ async fn explain_object_unboxed(object: &str, endpoint: &AdminEndpoint) -> Resul
     }
     let mut json = serde_json::to_value(&placement)?;
     json.as_object_mut().map(|fields| fields.remove("next"));
-    print_json_or_text(endpoint, &json, || print(&render_placement(&placement)));
+    print_json_or_text(endpoint, &json, || print_or_exit(&render_placement(&placement)));
     Ok(())
 }
 

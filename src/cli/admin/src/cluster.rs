@@ -1,9 +1,9 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
-use cairn_cli_common::{errln, json::print_json_or_text, terminal::print};
+use cairn_cli_common::{errln, json::print_json_or_text, terminal::print_or_exit};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::{self, ClusterSettingsReport};
 use cairn_gateway_admin_types::status::{HealthReport, ReportedDisk};
@@ -130,8 +130,10 @@ async fn run_member_command_unboxed(kind: &str, command: MemberCommand) -> Resul
         MemberCommand::List { endpoint } => {
             let status = endpoint.call(routes::status()).await?;
             match kind {
-                "nodes" => print_json_or_text(endpoint, &status.nodes, || print(&report::render_nodes(&status))),
-                _ => print_json_or_text(endpoint, &status.disks, || print(&report::render_disks(&status))),
+                "nodes" => {
+                    print_json_or_text(endpoint, &status.nodes, || print_or_exit(&report::render_nodes(&status)))
+                }
+                _ => print_json_or_text(endpoint, &status.disks, || print_or_exit(&report::render_disks(&status))),
             }
             return Ok(());
         }
@@ -152,7 +154,7 @@ async fn run_member_command_unboxed(kind: &str, command: MemberCommand) -> Resul
         && (force || accept_data_loss)
         && needs_confirmation(yes)
     {
-        confirm(&removal_warning(&endpoint.call(routes::status()).await?, kind, id, accept_data_loss)?)?;
+        require_typed_yes(&removal_warning(&endpoint.call(routes::status()).await?, kind, id, accept_data_loss)?)?;
     }
     let outcome = if matches!(command, MemberCommand::Drain { .. }) { "Draining in the background" } else { "Done" };
     let render_outcome = |status: &HealthReport| {
@@ -221,9 +223,9 @@ async fn set_config_with_unboxed(
     confirmation: ConfigChangeFlags,
 ) -> Result<()> {
     if redundancy::SETTINGS.contains(&name) {
-        let config = redundancy::set(endpoint, name, value, confirmation).await?;
+        let config = redundancy::preview_and_set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
-            print_json_or_text(endpoint, &config, || print(&render_config(&config)));
+            print_json_or_text(endpoint, &config, || print_or_exit(&render_config(&config)));
         }
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, needs_confirmation};
+use cairn_cli_common::confirm::{needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, outln};
 use cairn_gateway_admin_types::routes;
@@ -27,7 +27,7 @@ pub struct ConfigChangeFlags {
 }
 
 /// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
-pub(crate) async fn set(
+pub(crate) async fn preview_and_set(
     endpoint: &AdminEndpoint,
     name: &str,
     value: &str,
@@ -48,7 +48,7 @@ pub(crate) async fn set(
         return Ok(preview);
     }
     if change.moves_data && needs_confirmation(confirmation.yes) {
-        confirm("")?;
+        require_typed_yes("")?;
     }
     let config = endpoint.call(call()).await?;
     if config.change.as_ref().is_some_and(|change| change.applied) {

@@ -128,7 +128,7 @@ fn quote_as_relative_path(path: &str) -> String {
 }
 
 fn is_alias(name: &str) -> Result<bool> {
-    Ok(!matches!(name, "" | "." | "..") && alias::load()?.contains_key(name))
+    Ok(!matches!(name, "" | "." | "..") && alias::load_all()?.contains_key(name))
 }
 
 #[cfg(test)]

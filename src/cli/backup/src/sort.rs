@@ -141,7 +141,7 @@ impl<'a, const N: usize> MergedRecords<'a, N> {
     }
 
     /// Skips the records that sort before `prefix`, and takes the next one if it starts with `prefix`.
-    pub fn advance_to(&mut self, prefix: &[u8]) -> Result<Option<[u8; N]>> {
+    pub fn skip_to_and_take(&mut self, prefix: &[u8]) -> Result<Option<[u8; N]>> {
         while self.take_if(|record| record.as_slice() < prefix)?.is_some() {}
         self.take_if(|record| record.starts_with(prefix))
     }
@@ -195,7 +195,7 @@ mod tests {
         let mut sorter = ExternalSorter::<2>::default();
         [[5, 1], [1, 0], [3, 0]].iter().for_each(|record| sorter.push(&[record]).unwrap());
         let mut sorted = sorter.iter_sorted().unwrap();
-        let records = [2, 3, 4, 5, 6].map(|prefix| sorted.advance_to(&[prefix]).unwrap());
+        let records = [2, 3, 4, 5, 6].map(|prefix| sorted.skip_to_and_take(&[prefix]).unwrap());
         assert_eq!(records, [None, Some([3, 0]), None, Some([5, 1]), None]);
     }
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::alias::{ALIAS_FILE_NAME, config_directory};
-pub use cairn_cli_common::alias::{EndpointAlias, EndpointAliases, load};
+pub use cairn_cli_common::alias::{EndpointAlias, EndpointAliases, load_all};
 use cairn_cli_common::secret_file;
 use cairn_storage_base::durable;
 
@@ -17,7 +17,7 @@ pub fn edit_aliases(edit: impl FnOnce(&mut EndpointAliases) -> Result<()>) -> Re
     let lock =
         local::create_private_dir(&directory).and_then(|()| File::open(&directory)).with_context(error_context)?;
     lock.lock().with_context(error_context)?;
-    let mut aliases = load()?;
+    let mut aliases = load_all()?;
     edit(&mut aliases)?;
     let text = toml::to_string(&aliases)?;
     ensure!(text.len() as u64 <= secret_file::MAX_SECRET_FILE_LEN, "the alias file is full; remove some aliases");

@@ -139,7 +139,7 @@ impl DownloadVerifier {
         self.hasher.update(bytes);
     }
 
-    pub fn finish(mut self) -> Result<(), ChecksumMismatch> {
+    pub fn verify(mut self) -> Result<(), ChecksumMismatch> {
         // Finish any empty parts. Bytes beyond the last part stay in the hasher and cause a mismatch, as intended.
         self.update(&[]);
         self.hasher.update(&self.part_digests);

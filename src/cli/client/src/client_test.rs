@@ -88,7 +88,7 @@ fn a_composite_checksum_holds_however_the_bytes_are_cut() {
         for len in 1..=10 {
             let mut verifier = DownloadVerifier::new(expected.clone(), vec![4, 5, 0]);
             bytes.as_bytes().chunks(len).for_each(|piece| verifier.update(piece));
-            assert_eq!(verifier.finish().is_ok(), good, "{bytes} by {len}");
+            assert_eq!(verifier.verify().is_ok(), good, "{bytes} by {len}");
         }
     }
     assert_eq!(

@@ -49,7 +49,9 @@ pub async fn stream_object(
     let object = object.clone();
     let etag = head.etag.clone();
     let range_bodies = stream::iter(split_into_ranges(start..head.size, session.options.part_size))
-        .map(move |range| AbortOnDropHandle::new(tokio::spawn(fetch_range(object.clone(), etag.clone(), range))))
+        .map(move |range| {
+            AbortOnDropHandle::new(tokio::spawn(fetch_range_with_retries(object.clone(), etag.clone(), range)))
+        })
         .buffered(session.parallelism())
         .map(|join_result| join_result?)
         .boxed();
@@ -62,7 +64,7 @@ pub async fn stream_object(
 fn with_checksum_verification(body: ByteChunkStream, verifier: DownloadVerifier) -> ByteChunkStream {
     let verifying_stream = stream::try_unfold((body, verifier), |(mut body, mut verifier)| async move {
         let Some(bytes) = body.next().await.transpose()? else {
-            verifier.finish()?;
+            verifier.verify()?;
             return Ok(None);
         };
         verifier.update(&bytes);
@@ -83,7 +85,7 @@ async fn build_verifier(
     Ok(Some(DownloadVerifier::new(checksum, sizes)))
 }
 
-async fn fetch_range(object: RemoteObject, etag: String, range: Range<u64>) -> Result<Bytes> {
+async fn fetch_range_with_retries(object: RemoteObject, etag: String, range: Range<u64>) -> Result<Bytes> {
     let mut attempt = 1;
     loop {
         match object.get_range(&etag, &range).await {

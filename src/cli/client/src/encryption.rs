@@ -58,10 +58,10 @@ impl AgeKeys {
             keys.add_identities(file).with_context(|| format!("identity file {number}"))?;
         }
         if secrets.passphrase {
-            let phrase = prompt_passphrase("Passphrase: ")?;
+            let phrase = passphrase_from_env_or_prompt("Passphrase: ")?;
             if is_upload {
                 ensure!(
-                    prompt_passphrase("Repeat passphrase: ")?.expose_secret() == phrase.expose_secret(),
+                    passphrase_from_env_or_prompt("Repeat passphrase: ")?.expose_secret() == phrase.expose_secret(),
                     "the passphrases differ"
                 );
                 let mut recipient = age::scrypt::Recipient::new(phrase.clone());
@@ -107,7 +107,7 @@ impl AgeKeys {
         let key = match Ssh::from_buffer(pem.as_bytes(), None)? {
             Ssh::Unencrypted(key) => key,
             Ssh::Encrypted(key) => {
-                let phrase = prompt_passphrase(&format!("Passphrase of {}: ", file.display()))?;
+                let phrase = passphrase_from_env_or_prompt(&format!("Passphrase of {}: ", file.display()))?;
                 key.decrypt(phrase).ok().context("wrong passphrase for this key")?
             }
             Ssh::Unsupported(_) => {
@@ -238,12 +238,13 @@ fn parse_recipient(text: &str) -> Option<Box<dyn Recipient + Send + Sync>> {
 
 fn read_key_file(file: &Path) -> Result<SecretString> {
     // Omit the path from errors, because the user may have passed a secret key instead of its file.
-    let text =
-        TextFile::open(file, MAX_AGE_HEADER_LEN).and_then(|file| file.decode_text()).map_err(|error| error.problem)?;
+    let text = TextFile::read_bounded(file, MAX_AGE_HEADER_LEN)
+        .and_then(|file| file.decode_text())
+        .map_err(|error| error.problem)?;
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into())
 }
 
-fn prompt_passphrase(prompt: &str) -> Result<SecretString> {
+fn passphrase_from_env_or_prompt(prompt: &str) -> Result<SecretString> {
     let phrase =
         crate::environment::non_empty_var("CAIRN_PASSPHRASE").map_or_else(|| rpassword::prompt_password(prompt), Ok);
     let phrase = phrase.context("cannot ask for the passphrase; without a terminal, set CAIRN_PASSPHRASE")?;

@@ -33,7 +33,7 @@ use self::commands::copy::CopyVerb;
 use self::commands::{buckets, copy, inspect, mirror, rm, share, sync, undo};
 use self::output::status;
 pub use self::output::{ClientOutput, OutputMode};
-pub use self::s3::profile_keys;
+pub use self::s3::load_profile_keys;
 use self::session::ClientSession;
 pub use cairn_cli_client_arguments::ClientCommand;
 
@@ -72,7 +72,7 @@ pub fn run(runtime: &Runtime, command: ClientCommand) -> u8 {
         ClientCommand::Alias(alias) => {
             let json = matches!(alias, AliasCommand::List { json: true });
             let out = ClientOutput::new(OutputMode { json, ..OutputMode::default() });
-            out.finish(commands::alias::run(&out, alias))
+            out.report_and_get_exit_status(commands::alias::run(&out, alias))
         }
     }
 }
@@ -84,20 +84,20 @@ type SessionWork = Box<dyn for<'a> FnOnce(&'a ClientSession) -> LocalBoxFuture<'
 fn run_in_session(runtime: &Runtime, options: ClientOptions, work: SessionWork) -> u8 {
     let mode = OutputMode { json: options.json, quiet: options.quiet, dry_run: options.dry_run };
     let out = std::rc::Rc::new(ClientOutput::new(mode));
-    out.finish(runtime.block_on(async {
+    out.report_and_get_exit_status(runtime.block_on(async {
         let session = ClientSession::new(options, out.clone())?;
         let shutdown = ShutdownSignal::listen()?;
         out.exit_if_blocked_on_shutdown(shutdown.clone());
         let result = tokio::select! {
             biased;
             () = shutdown.wait_until_requested() => {
-                out.set_status(status::INTERRUPTED);
+                out.set_exit_status(status::INTERRUPTED);
                 Ok(())
             }
             () = out.wait_until_closed() => Ok(()),
             result = work(&session) => result,
         };
-        session.close().await;
+        session.abort_uploads_and_warn().await;
         result
     }))
 }

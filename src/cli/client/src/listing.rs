@@ -96,9 +96,9 @@ fn list_local(session: &ClientSession, root: ClientPath, query: SelectionQuery) 
             }
             match read_directory(session, &root, &entry.name, &query.filter) {
                 Ok(entries) => pending.extend(entries.into_iter().rev()),
-                Err(error) => {
-                    session.out.report_failure(&error.context(format!("cannot list {}", root.join(&entry.name))))
-                }
+                Err(error) => session
+                    .out
+                    .print_error_and_set_status(&error.context(format!("cannot list {}", root.join(&entry.name)))),
             }
         }
     });
@@ -126,7 +126,10 @@ fn read_directory(
             continue;
         }
         if dir_entry.file_name().to_str().is_none() {
-            session.out.report_failure(&anyhow!("{}: the name is not UTF-8; rename or exclude it", root.join(&name)));
+            session.out.print_error_and_set_status(&anyhow!(
+                "{}: the name is not UTF-8; rename or exclude it",
+                root.join(&name)
+            ));
             continue;
         }
         let entry = match dir_entry.metadata() {
@@ -178,7 +181,7 @@ pub async fn select_entries<'a>(
     let selection =
         |folder, shape, entries| EntrySelection { folder, shape, entries: apply_filter(entries, query.filter.clone()) };
     if takes_folders && let Some(entries) = list_if_folder(session, place, query).await? {
-        return Ok(selection(place.as_folder(), SelectionShape::Folder, entries));
+        return Ok(selection(place.with_trailing_slash(), SelectionShape::Folder, entries));
     }
     if let Some(entries) = Box::pin(list_if_object(place, query)).await.with_context(|| place.to_string())? {
         return Ok(selection(place.split_parent().0, SelectionShape::SingleObject, entries));
@@ -224,7 +227,7 @@ async fn list_if_folder<'a>(
     place: &ClientPath,
     query: &SelectionQuery,
 ) -> Result<Option<EntryStream<'a>>> {
-    match place.as_folder() {
+    match place.with_trailing_slash() {
         ClientPath::Remote(bucket) if bucket.key.is_empty() => {
             let entries = none_if_empty(list_remote(bucket, query.list_kind, query.recursive)).await?;
             let all_foreign = entries.is_none() && session.names.saw_foreign_name();
@@ -289,7 +292,7 @@ struct JoinSide<'a> {
 }
 
 impl JoinSide<'_> {
-    async fn read_next(&mut self, names: &NameCipher) -> Result<()> {
+    async fn fill_next_if_empty(&mut self, names: &NameCipher) -> Result<()> {
         if self.next.is_none()
             && let Some(entry) = self.entries.try_next().await?
         {
@@ -313,8 +316,8 @@ pub fn join_listings<'a>(
     let sides =
         [source, target].map(|entries| JoinSide { entries: entries.fuse(), next: None, last_stored_name: None });
     let pairs = stream::try_unfold(sides, move |[mut source, mut target]| async move {
-        source.read_next(names).await?;
-        target.read_next(names).await?;
+        source.fill_next_if_empty(names).await?;
+        target.fill_next_if_empty(names).await?;
         let pair =
             match (source.next.is_some(), target.next.is_some(), source.last_stored_name.cmp(&target.last_stored_name))
             {

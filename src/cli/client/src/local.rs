@@ -21,7 +21,7 @@ use crate::pipe::{self, ByteChunkStream};
 const PARTIAL_SUFFIX: &str = ".cairn-partial";
 
 /// Returns the `cairn` directory under an XDG base directory: the one in `variable`, or else `~/{in_home}`.
-pub fn xdg_directory(variable: &str, home_fallback: &str) -> Option<PathBuf> {
+pub fn cairn_xdg_directory(variable: &str, home_fallback: &str) -> Option<PathBuf> {
     let base = crate::environment::non_empty_var(variable)
         .map(PathBuf::from)
         .or_else(|| Some(std::env::home_dir()?.join(home_fallback)))?;
@@ -214,7 +214,7 @@ impl PartialDownload {
 
     /// Sets the modification time, and durably renames the hidden file to its target. Returns the file's metadata
     /// from before the rename, which no edit of the target can have affected.
-    pub fn finish(mut self, modified: SystemTime, replace: bool) -> Result<Metadata> {
+    pub fn rename_into_place(mut self, modified: SystemTime, replace: bool) -> Result<Metadata> {
         self.keep_on_drop = false;
         self.file.set_modified(modified)?;
         durable::sync_all(&self.file)?;

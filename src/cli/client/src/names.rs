@@ -85,7 +85,7 @@ impl NameCipher {
     /// The file cannot be read, others may read it, or its secret is too short.
     pub fn load(file: Option<&Path>) -> Result<Self> {
         let Some(file) = file else { return Ok(Self::default()) };
-        secret_file::open(file).and_then(|file| Self::new(file.bytes())).context("--names-key")
+        secret_file::read_raw(file).and_then(|file| Self::new(file.bytes())).context("--names-key")
     }
 
     /// Derives the possible keys from the content of a key file.
@@ -111,11 +111,11 @@ impl NameCipher {
     }
 
     /// Returns the possible keys. If a folder has names encrypted with several of them, the earliest is preferred.
-    pub fn derivations(&self) -> &[DerivedNameKey] {
+    pub fn derived_keys(&self) -> &[DerivedNameKey] {
         &self.derivations
     }
 
-    /// Selects one of [`Self::derivations`] for this command. Returns `false` if another is already in use.
+    /// Selects one of [`Self::derived_keys`] for this command. Returns `false` if another is already in use.
     pub fn choose_derivation(&self, index: usize) -> bool {
         *self.chosen_index.get_or_init(|| index) == index
     }
@@ -139,13 +139,13 @@ impl NameCipher {
         decrypted
     }
 
-    /// Whether [`Self::to_plain_name`] has met a name that it could not decrypt, since the last [`Self::begin_pass`].
+    /// Whether [`Self::to_plain_name`] has met a name that it could not decrypt, since the last [`Self::reset_foreign_name_flag`].
     pub fn saw_foreign_name(&self) -> bool {
         self.saw_foreign_name.load(Ordering::Relaxed)
     }
 
     /// Starts a pass of `mirror --watch`, which lists every name again.
-    pub fn begin_pass(&self) {
+    pub fn reset_foreign_name_flag(&self) {
         self.saw_foreign_name.store(false, Ordering::Relaxed);
     }
 }

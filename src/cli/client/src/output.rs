@@ -72,7 +72,7 @@ impl ClientOutput {
     }
 
     /// Writes raw bytes to standard output. If that fails, [`Self::wait_until_closed`] resolves.
-    pub fn write_bytes(&self, bytes: &[u8]) {
+    pub fn write_to_stdout(&self, bytes: &[u8]) {
         if self.stdout_closed.is_cancelled() {
             return;
         }
@@ -83,8 +83,8 @@ impl ClientOutput {
         if let Err(error) = write_result {
             self.stdout_closed.cancel();
             match error.kind() {
-                ErrorKind::BrokenPipe => self.set_status(status::BROKEN_PIPE),
-                _ => self.set_status(self.print_and_classify(&Error::new(error).context("standard output"))),
+                ErrorKind::BrokenPipe => self.set_exit_status(status::BROKEN_PIPE),
+                _ => self.set_exit_status(self.print_and_classify(&Error::new(error).context("standard output"))),
             }
         }
     }
@@ -112,13 +112,13 @@ impl ClientOutput {
         self.has_results.set(true);
         let line = self.render(text, json);
         match self.progress_bar.get() {
-            Some(bar) if io::stdout().is_terminal() => bar.suspend(|| self.write_bytes(line.as_bytes())),
-            _ => self.write_bytes(line.as_bytes()),
+            Some(bar) if io::stdout().is_terminal() => bar.suspend(|| self.write_to_stdout(line.as_bytes())),
+            _ => self.write_to_stdout(line.as_bytes()),
         }
     }
 
     /// Prints a change that was made, or that a dry run would make. `json` must be an object.
-    pub fn print_change(&self, action: &str, text: &str, mut json: Value) {
+    pub fn print_change_unless_quiet(&self, action: &str, text: &str, mut json: Value) {
         if !self.quiet {
             json["action"] = action.into();
             json["dry_run"] = self.dry_run.into();
@@ -131,7 +131,7 @@ impl ClientOutput {
     }
 
     /// Adds a line of advice, which is printed on standard error when the command ends, even if it is interrupted.
-    pub fn add_note(&self, text: &str) {
+    pub fn add_exit_note(&self, text: &str) {
         if self.shows_notes() {
             self.notes.borrow_mut().push(escape_for_terminal(text));
         }
@@ -143,7 +143,7 @@ impl ClientOutput {
     }
 
     pub fn warn(&self, text: &str) {
-        self.with_progress_suspended(|| self.print_error(text, &json!({ "warning": text })));
+        self.with_progress_suspended(|| self.print_error_unless_repeated(text, &json!({ "warning": text })));
     }
 
     /// Warns that an argument selected nothing, unless `--quiet` is given. This is not a failure, because a script may
@@ -162,21 +162,25 @@ impl ClientOutput {
     }
 
     /// Reports a non-fatal error. The command may continue, but will not exit with 0.
-    pub fn report_failure(&self, error: &Error) {
+    pub fn print_error_and_set_status(&self, error: &Error) {
         let error_status = self.with_progress_suspended(|| self.print_and_classify(error));
-        self.set_status(if [0, error_status].contains(&self.status.get()) { error_status } else { status::FAILED });
+        self.set_exit_status(if [0, error_status].contains(&self.status.get()) {
+            error_status
+        } else {
+            status::FAILED
+        });
     }
 
     pub fn has_failed(&self) -> bool {
         self.status.get() != 0
     }
 
-    pub fn set_status(&self, status: u8) {
+    pub fn set_exit_status(&self, status: u8) {
         self.status.set(status);
     }
 
     /// Returns the progress bar of all transfers, in bytes. The first call shows it, if standard error is a terminal.
-    pub fn progress(&self) -> &ProgressBar {
+    pub fn get_or_show_progress_bar(&self) -> &ProgressBar {
         self.progress_bar.get_or_init(|| {
             if self.json || self.quiet || self.dry_run || !io::stderr().is_terminal() {
                 return ProgressBar::hidden();
@@ -196,19 +200,19 @@ impl ClientOutput {
 
     /// Starts a pass of a command that repeats its work. Resets the exit status, and suppresses the errors and warnings
     /// that the previous pass has reported.
-    pub fn begin_pass(&self) {
-        self.set_status(0);
+    pub fn reset_for_next_pass(&self) {
+        self.set_exit_status(0);
         let previous = self.reported_messages.take().unwrap_or_default().current;
         self.reported_messages.replace(Some(ReportedMessages { previous, current: HashSet::new() }));
     }
 
     /// Reports the command's result and returns the exit status.
-    pub fn finish(&self, result: Result<()>) -> u8 {
+    pub fn report_and_get_exit_status(&self, result: Result<()>) -> u8 {
         if let Some(bar) = self.progress_bar.get() {
             bar.finish_and_clear();
         }
         if let Err(error) = result {
-            self.report_failure(&error);
+            self.print_error_and_set_status(&error);
         }
         for note in self.notes.take() {
             cairn_cli_common::errln!("{note}");
@@ -219,7 +223,10 @@ impl ClientOutput {
     fn print_and_classify(&self, error: &Error) -> u8 {
         let text = format_error_chain(error);
         let response = error.downcast_ref::<StoreErrorResponse>();
-        self.print_error(&text, &json!({ "error": text, "code": response.map(|response| &response.code) }));
+        self.print_error_unless_repeated(
+            &text,
+            &json!({ "error": text, "code": response.map(|response| &response.code) }),
+        );
         match response.map(|response| response.status) {
             Some(401 | 403) => status::DENIED,
             Some(404) => status::NOT_FOUND,
@@ -228,7 +235,7 @@ impl ClientOutput {
         }
     }
 
-    fn print_error(&self, text: &str, json: &Value) {
+    fn print_error_unless_repeated(&self, text: &str, json: &Value) {
         if let Some(ReportedMessages { previous, current }) = &mut *self.reported_messages.borrow_mut() {
             let is_repeated = previous.contains(text) || current.contains(text);
             if current.len() < MAX_REMEMBERED_MESSAGES {

@@ -138,7 +138,7 @@ impl PartSplitter {
         Self { body: body.fuse(), unread: Bytes::new() }
     }
 
-    pub async fn has_ended(&mut self) -> Result<bool> {
+    pub async fn fill_and_check_end(&mut self) -> Result<bool> {
         while self.unread.is_empty() {
             let Some(bytes) = self.body.try_next().await? else { return Ok(true) };
             self.unread = bytes;
@@ -150,7 +150,7 @@ impl PartSplitter {
     pub async fn next_part(&mut self, len: u64) -> Result<Bytes> {
         let len = usize::try_from(len)?;
         let mut part = PartBuffer::default();
-        while part.0.len() < len && !self.has_ended().await? {
+        while part.0.len() < len && !self.fill_and_check_end().await? {
             let data = self.unread.split_to(self.unread.len().min(len - part.0.len()));
             // Allocate a whole part only once the input is known not to be a small file.
             part.reserve(if part.0.is_empty() && data.len() <= BLOCK_LEN { data.len() } else { len })?;

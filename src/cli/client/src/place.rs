@@ -48,7 +48,7 @@ impl ClientPath {
     }
 
     /// Appends `/` unless the path has one or is empty, so that `photos` does not match `photos2/a`.
-    pub fn as_folder(&self) -> Self {
+    pub fn with_trailing_slash(&self) -> Self {
         self.with_path(&scope::folder_prefix(self.path()))
     }
 

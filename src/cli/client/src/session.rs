@@ -39,8 +39,8 @@ impl ClientSession {
     /// The aliases or the `--names-key` file cannot be read.
     pub fn new(options: ClientOptions, out: Rc<ClientOutput>) -> Result<Self> {
         let names = Arc::new(NameCipher::load(options.names_key.as_deref())?);
-        let aliases = alias::load()?;
-        options.alias.as_deref().map(cairn_cli_common::alias::find).transpose()?;
+        let aliases = alias::load_all()?;
+        options.alias.as_deref().map(cairn_cli_common::alias::load_by_name).transpose()?;
         Ok(Self {
             options,
             out,
@@ -83,8 +83,14 @@ impl ClientSession {
             None => {
                 let alias = alias.and_then(|name| self.aliases.get(name));
                 Arc::new(
-                    Box::pin(SdkStore::connect(label.clone(), alias, &self.options, self.names.clone(), &self.out))
-                        .await?,
+                    Box::pin(SdkStore::create_client(
+                        label.clone(),
+                        alias,
+                        &self.options,
+                        self.names.clone(),
+                        &self.out,
+                    ))
+                    .await?,
                 )
             }
         };
@@ -107,7 +113,7 @@ impl ClientSession {
             "{place} and another path of this command use different forms of --names-key (with and without a byte \
              order mark or comment); copy through a local directory, one path per command"
         );
-        if self.names.derivations().get(index).is_some_and(|derivation| !derivation.is_bare) {
+        if self.names.derived_keys().get(index).is_some_and(|derivation| !derivation.is_bare) {
             self.out.warn(&format!(
                 "using the old form of --names-key for {place}, which includes a byte order mark or comment of the \
                  key file; do not edit the file's comments"
@@ -140,7 +146,7 @@ impl ClientSession {
         }
     }
 
-    pub async fn close(&self) {
+    pub async fn abort_uploads_and_warn(&self) {
         let upload_ids: Vec<String> = self.open_uploads.borrow().keys().cloned().collect();
         futures::future::join_all(upload_ids.iter().map(|id| self.abort_open_upload(id))).await;
         if self.names.saw_foreign_name() {

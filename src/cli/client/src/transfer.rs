@@ -41,7 +41,7 @@ pub enum OpenedEntry {
 }
 
 impl OpenedEntry {
-    pub async fn open(folder: &ClientPath, name: &str, version: Option<String>) -> Result<Self> {
+    pub async fn stat_file_or_object(folder: &ClientPath, name: &str, version: Option<String>) -> Result<Self> {
         match folder.join(name) {
             ClientPath::Local(path) => {
                 let file = fs::metadata(&path)?;
@@ -145,14 +145,14 @@ impl<'a> TransferContext<'a> {
     }
 
     /// Copies the job's entry and prints the change. If `is_move` is set, removes the source once the copy is verified.
-    pub async fn run_job(&self, job: &CopyJob, is_move: bool) -> Result<()> {
+    pub async fn copy_or_move_entry(&self, job: &CopyJob, is_move: bool) -> Result<()> {
         let source = job.source_folder.join(&job.entry.name);
         let target = job.target_folder.join(&job.target_name);
         let text = format!("{source} -> {target}");
         let mut json = json!({ "source": source.to_string(), "target": target.to_string(), "size": job.entry.size });
         if self.should_skip_existing(&target).await.context(text.clone())? {
-            self.session.out.progress().dec_length(job.entry.size);
-            self.session.out.print_change("skip", &format!("{target} exists"), json);
+            self.session.out.get_or_show_progress_bar().dec_length(job.entry.size);
+            self.session.out.print_change_unless_quiet("skip", &format!("{target} exists"), json);
             return Ok(());
         }
         if !self.session.options.dry_run {
@@ -166,7 +166,11 @@ impl<'a> TransferContext<'a> {
             (_, ClientPath::Local(_)) => "download",
             _ => "copy",
         };
-        self.session.out.print_change(action, &format!("{text} ({})", output::format_size(job.entry.size)), json);
+        self.session.out.print_change_unless_quiet(
+            action,
+            &format!("{text} ({})", output::format_size(job.entry.size)),
+            json,
+        );
         Ok(())
     }
 
@@ -185,7 +189,8 @@ impl<'a> TransferContext<'a> {
     /// Copies or moves one entry, and returns whether the copy was verified.
     async fn copy_or_move(&self, job: &CopyJob, is_move: bool) -> Result<bool> {
         let permit = self.acquire_permit_if_large(job.entry.size).await?;
-        let source = OpenedEntry::open(&job.source_folder, &job.entry.name, job.entry.id.clone()).await?;
+        let source =
+            OpenedEntry::stat_file_or_object(&job.source_folder, &job.entry.name, job.entry.id.clone()).await?;
         let is_marker = job.entry.is_folder_marker() && source.size() == 0;
         let is_verified = match (&source, job.target_folder.join(&job.target_name)) {
             (OpenedEntry::Object(object, head), ClientPath::Remote(target)) => {
@@ -210,7 +215,9 @@ impl<'a> TransferContext<'a> {
         };
         drop(permit);
         if is_move {
-            Box::pin(self.remove_source(job, source, is_verified)).await.context("copied, but the source is kept")?;
+            Box::pin(self.verify_copy_and_remove_source(job, source, is_verified))
+                .await
+                .context("copied, but the source is kept")?;
         }
         Ok(is_verified || is_move)
     }
@@ -232,21 +239,21 @@ impl<'a> TransferContext<'a> {
             let attributes = guess_attributes(&[&target.key, &job.entry.name]);
             let is_verified =
                 self.upload_stream(body, target, attributes, Some(file.size()), Some(file.fingerprint()), None).await?;
-            let current_file = OpenedEntry::open(&job.source_folder, &job.entry.name, None).await.ok();
+            let current_file = OpenedEntry::stat_file_or_object(&job.source_folder, &job.entry.name, None).await.ok();
             let Some(current_file) =
                 current_file.filter(|current_file| !is_move && current_file.fingerprint() != file.fingerprint())
             else {
                 return Ok(is_verified);
             };
-            self.session.out.progress().inc_length(current_file.size());
+            self.session.out.get_or_show_progress_bar().inc_length(current_file.size());
             edited_file = Some(current_file);
         }
         bail!("the file was changed while it was sent, and the object is out of date; use `cp` or `sync --checksum`")
     }
 
-    async fn remove_source(&self, job: &CopyJob, source: OpenedEntry, is_verified: bool) -> Result<()> {
+    async fn verify_copy_and_remove_source(&self, job: &CopyJob, source: OpenedEntry, is_verified: bool) -> Result<()> {
         if !is_verified {
-            let copy = OpenedEntry::open(&job.target_folder, &job.target_name, None).await?;
+            let copy = OpenedEntry::stat_file_or_object(&job.target_folder, &job.target_name, None).await?;
             ensure!(self.has_same_content(&source, &copy).await?, ChecksumMismatch);
         }
         match source {
@@ -276,13 +283,13 @@ impl<'a> TransferContext<'a> {
             return target.put(bytes::Bytes::new(), &attributes, &ClientWriteCondition::Any).await;
         }
         if self.keys.can_encrypt() {
-            self.check_readable(source)?;
+            self.reject_if_undecryptable(source)?;
             // Drop the attributes that may reveal the content or its name, because they would be stored unencrypted.
             (attributes.content_disposition, attributes.website_redirect) = (None, None);
             attributes.metadata.clear();
         } else if Arc::ptr_eq(&object.store, &target.store) {
             let is_verified = self.prepare_upload(target, attributes).copy_from(object, head).await?;
-            self.session.out.progress().inc(head.size);
+            self.session.out.get_or_show_progress_bar().inc(head.size);
             return Ok(is_verified);
         }
         let size = if self.keys.can_decrypt() { source.plain_size() } else { Some(head.size) };
@@ -341,13 +348,13 @@ impl<'a> TransferContext<'a> {
             "the object already exists, and --no-clobber was given"
         );
         if !self.session.options.dry_run {
-            let progress = self.session.out.progress().clone();
+            let progress = self.session.out.get_or_show_progress_bar().clone();
             let input = pipe::stream_from_writer(|writer| Ok(io::copy(&mut io::stdin(), writer).map(drop)?));
             let input = input.inspect_ok(move |bytes| progress.inc_length(bytes.len() as u64)).boxed();
             json["verified"] =
                 self.upload_stream(input, target, guess_attributes(&[&target.key]), None, None, None).await?.into();
         }
-        self.session.out.print_change("upload", &format!("- -> {target}"), json);
+        self.session.out.print_change_unless_quiet("upload", &format!("- -> {target}"), json);
         Ok(())
     }
 
@@ -358,9 +365,9 @@ impl<'a> TransferContext<'a> {
         head: &RemoteHead,
         job: &CopyJob,
     ) -> Result<bool> {
-        self.check_readable(source)?;
+        self.reject_if_undecryptable(source)?;
         let decrypts = self.keys.can_decrypt();
-        let progress = self.session.out.progress();
+        let progress = self.session.out.get_or_show_progress_bar();
         // Reuse data from an earlier run only if a checksum will verify it.
         let resumable = !decrypts && head.checksum.is_some() && head.size > self.session.options.part_size;
         let fingerprint = resumable.then(|| blake3::hash(source.fingerprint().as_bytes()));
@@ -387,7 +394,7 @@ impl<'a> TransferContext<'a> {
         write_result?;
         let modified = head.modified;
         let replace = self.may_overwrite();
-        let file = pipe::run_blocking(move || partial.finish(modified, replace)).await?;
+        let file = pipe::run_blocking(move || partial.rename_into_place(modified, replace)).await?;
         let _ = job.downloaded_file.set(ListedEntry::from_file(job.target_name.clone(), &file)?);
         Ok(head.checksum.is_some() || decrypts)
     }
@@ -396,7 +403,7 @@ impl<'a> TransferContext<'a> {
     ///
     /// # Errors
     /// The source is encrypted, and its ciphertext would be mistaken for the content.
-    pub fn check_readable(&self, source: &OpenedEntry) -> Result<()> {
+    pub fn reject_if_undecryptable(&self, source: &OpenedEntry) -> Result<()> {
         let readable = !source.is_encrypted() || self.keys.can_decrypt() || self.write_options.secrets.raw;
         ensure!(
             readable,

@@ -60,15 +60,16 @@ impl ObjectUpload<'_> {
         let mut splitter = PartSplitter::new(body);
         let options = &self.session.options;
         let first = splitter.next_part(choose_part_size(options.part_size, size, 0)).await?;
-        if splitter.has_ended().await? {
+        if splitter.fill_and_check_end().await? {
             let len = first.len() as u64;
             let is_confirmed = Box::pin(self.target.put(first, &self.attributes, &self.condition)).await?;
-            self.session.out.progress().inc(len);
+            self.session.out.get_or_show_progress_bar().inc(len);
             return Ok(is_confirmed);
         }
         let fingerprint = fingerprint
             .map(|fingerprint| json!([fingerprint, first.len(), options.content_md5, self.attributes]).to_string());
-        let mut resume_file = fingerprint.and_then(|fingerprint| ResumeFile::open(self.target, &fingerprint));
+        let mut resume_file =
+            fingerprint.and_then(|fingerprint| ResumeFile::try_open_and_lock(self.target, &fingerprint));
         let (upload_id, stored_parts) = Box::pin(self.begin_or_resume(resume_file.as_mut())).await?;
         let parts = self.send_parts(&upload_id, first, splitter, size, stored_parts).await;
         let result = self.complete_or_abort(&upload_id, parts).await;
@@ -128,9 +129,14 @@ impl ObjectUpload<'_> {
             count += 1;
             ensure!(count <= MAX_PARTS, "the upload has more than {MAX_PARTS} parts; use a larger --part-size");
             let number = i32::try_from(count)?;
-            let part =
-                send_part(self.target.clone(), upload_id.to_owned(), number, bytes, stored_parts.remove(&number));
-            let progress = self.session.out.progress().clone();
+            let part = upload_part_unless_stored(
+                self.target.clone(),
+                upload_id.to_owned(),
+                number,
+                bytes,
+                stored_parts.remove(&number),
+            );
+            let progress = self.session.out.get_or_show_progress_bar().clone();
             in_flight.spawn(async move { part.await.inspect(|part| progress.inc(part.size)) });
             let len = choose_part_size(options.part_size, size, count);
             // Keep fewer parts in flight if they are larger than `--part-size`.
@@ -184,7 +190,7 @@ impl ObjectUpload<'_> {
                 .map(|(number, range)| self.target.copy_part(&upload_id, number, source, &head.etag, range));
             let mut parts: Vec<SentPart> = copies.buffered(self.session.parallelism()).try_collect().await?;
             let is_crc_verified =
-                Crc64::verify_if_known(head.crc64(), SentPart::combine(Crc64::compute(old_prefix), &parts))?;
+                Crc64::verify_if_known(head.crc64(), SentPart::combine_crcs(Crc64::compute(old_prefix), &parts))?;
             // Downloaded data is about to replace stored data, so without a checksum, read it twice to verify it.
             if !is_crc_verified && !old_prefix.is_empty() {
                 ensure!(
@@ -193,7 +199,10 @@ impl ObjectUpload<'_> {
                 );
             }
             if !new_prefix.is_empty() {
-                parts.insert(0, send_part(self.target.clone(), upload_id.clone(), 1, new_prefix, None).await?);
+                parts.insert(
+                    0,
+                    upload_part_unless_stored(self.target.clone(), upload_id.clone(), 1, new_prefix, None).await?,
+                );
             }
             Ok(parts)
         });
@@ -202,7 +211,7 @@ impl ObjectUpload<'_> {
 }
 
 /// Uploads a part, unless `stored`, the part from an interrupted run, has the same size and checksum.
-async fn send_part(
+async fn upload_part_unless_stored(
     target: RemoteObject,
     upload_id: String,
     number: i32,
@@ -233,9 +242,9 @@ struct ResumeFile {
 impl ResumeFile {
     /// Opens and locks the resume file of `target`. Returns `None` if the file cannot be created, or another process
     /// has locked it.
-    fn open(target: &RemoteObject, fingerprint: &str) -> Option<Self> {
+    fn try_open_and_lock(target: &RemoteObject, fingerprint: &str) -> Option<Self> {
         let hash = |text: &str| blake3::hash(text.as_bytes()).to_string();
-        let directory = local::xdg_directory("XDG_STATE_HOME", ".local/state")?.join("uploads");
+        let directory = local::cairn_xdg_directory("XDG_STATE_HOME", ".local/state")?.join("uploads");
         local::create_private_dir(&directory).ok()?;
         let name = json!([target.store.endpoint, target.bucket, target.stored_key().ok()?]);
         let path = directory.join(hash(&name.to_string()));

@@ -70,9 +70,9 @@ impl EndpointAlias {
 /// Returns the alias with this name.
 ///
 /// # Errors
-/// There is none, or as for [`load`].
-pub fn find(name: &str) -> Result<EndpointAlias> {
-    load()?.remove(name).with_context(|| format!("there is no alias {name:?}; see `cairn alias list`"))
+/// There is none, or as for [`load_all`].
+pub fn load_by_name(name: &str) -> Result<EndpointAlias> {
+    load_all()?.remove(name).with_context(|| format!("there is no alias {name:?}; see `cairn alias list`"))
 }
 
 /// Returns the directory of the user's configuration; `None` if there is no home directory.
@@ -85,7 +85,7 @@ pub fn config_directory() -> Option<PathBuf> {
 ///
 /// # Errors
 /// The file exists but is invalid or readable by other users.
-pub fn load() -> Result<EndpointAliases> {
+pub fn load_all() -> Result<EndpointAliases> {
     let Some(path) = config_directory().map(|directory| directory.join(ALIAS_FILE_NAME)).filter(|path| path.exists())
     else {
         return Ok(EndpointAliases::new());

@@ -1,6 +1,6 @@
 //! Confirmation of destructive commands. `docs/reference/destructive-actions.md` states the rule.
 //!
-//! A command checks its preconditions, counts what it would destroy if [`needs_confirmation`] is true, calls [`confirm`] with
+//! A command checks its preconditions, counts what it would destroy if [`needs_confirmation`] is true, calls [`require_typed_yes`] with
 //! the totals, and only then makes its first change.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
@@ -24,7 +24,7 @@ pub fn needs_confirmation(yes: bool) -> bool {
 ///
 /// # Errors
 /// The reply is not `yes`, or cannot be read.
-pub fn confirm(warning: &str) -> Result<()> {
+pub fn require_typed_yes(warning: &str) -> Result<()> {
     let warning = if warning.is_empty() { String::new() } else { escape_for_terminal(warning) + "\n" };
     let reply = prompt_line(&format!("{warning}Continue? Type yes: "))
         .context("failed to read the reply; nothing was changed")?;
@@ -32,22 +32,22 @@ pub fn confirm(warning: &str) -> Result<()> {
     Ok(())
 }
 
-/// Like [`confirm`], but waits on another thread, so that the caller still handles signals and renews its leases.
+/// Like [`require_typed_yes`], but waits on another thread, so that the caller still handles signals and renews its leases.
 ///
 /// # Errors
-/// See [`confirm`].
-pub async fn confirm_async(warning: String) -> Result<()> {
+/// See [`require_typed_yes`].
+pub async fn require_typed_yes_async(warning: String) -> Result<()> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // Not `spawn_blocking`: after a signal, the runtime's shutdown would wait for the reply.
-    std::thread::Builder::new().spawn(move || drop(sender.send(confirm(&warning))))?;
+    std::thread::Builder::new().spawn(move || drop(sender.send(require_typed_yes(&warning))))?;
     receiver.await?
 }
 
 /// Lists the `destructive` ones among `total` changes of settings, and asks if there are any.
 ///
 /// # Errors
-/// See [`confirm`].
-pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<()> {
+/// See [`require_typed_yes`].
+pub async fn confirm_destructive_changes(destructive: Vec<String>, total: usize) -> Result<()> {
     if destructive.is_empty() {
         return Ok(());
     }
@@ -56,7 +56,10 @@ pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<(
     }
     let total = format_count(total as u64, "change");
     let listed = destructive.len();
-    confirm_async(format!("This makes {total}, of which the {listed} above will replace or remove something.")).await
+    require_typed_yes_async(format!(
+        "This makes {total}, of which the {listed} above will replace or remove something."
+    ))
+    .await
 }
 
 /// Prints `prompt` unescaped on standard error, and reads a line. The result is empty at the end of the input.

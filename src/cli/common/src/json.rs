@@ -7,5 +7,5 @@ use crate::outln;
 
 /// Prints `value` as one line of JSON with `--json`, and otherwise calls `print_text`.
 pub fn print_json_or_text(endpoint: &AdminEndpoint, value: &impl Serialize, print_text: impl FnOnce()) {
-    if endpoint.json { outln!("{}", cairn_gateway_admin_types::call::encode_body(value)) } else { print_text() }
+    if endpoint.json { outln!("{}", cairn_gateway_admin_types::call::to_sorted_json(value)) } else { print_text() }
 }

@@ -35,7 +35,7 @@ pub fn start() -> io::Result<()> {
 /// Queues whole lines for standard error. Before [`start`], it writes them directly.
 pub fn write_to_stderr(lines: &[u8]) {
     match STDERR_QUEUE.get() {
-        Some(queue) => queue.push(lines),
+        Some(queue) => queue.push_or_drop(lines),
         None => drop(write_until_error(io::stderr().as_fd(), lines)),
     }
 }
@@ -43,7 +43,7 @@ pub fn write_to_stderr(lines: &[u8]) {
 /// Queues whole lines for standard output. Before [`start`], it writes them directly.
 pub fn write_to_stdout(lines: &[u8]) {
     match STDOUT_QUEUE.get() {
-        Some(queue) => queue.push(lines),
+        Some(queue) => queue.push_or_drop(lines),
         None => drop(write_until_error(io::stdout().as_fd(), lines)),
     }
 }
@@ -95,7 +95,7 @@ impl LogOutputQueue {
         Ok(queue)
     }
 
-    fn push(&self, lines: &[u8]) {
+    fn push_or_drop(&self, lines: &[u8]) {
         let queued = self.counts.queued_bytes.fetch_add(lines.len(), Ordering::Relaxed) + lines.len();
         if queued > MAX_QUEUED_BYTES || self.entries.try_send(LogQueueEntry::Lines(lines.into())).is_err() {
             self.counts.queued_bytes.fetch_sub(lines.len(), Ordering::Relaxed);
@@ -161,7 +161,7 @@ mod tests {
         for width in [20, 1000] {
             let (reader, writer) = io::pipe().unwrap();
             let queue = LogOutputQueue::start(writer).unwrap();
-            (0..100_000).for_each(|number| queue.push(format!("{number:0width$}\n").as_bytes()));
+            (0..100_000).for_each(|number| queue.push_or_drop(format!("{number:0width$}\n").as_bytes()));
             let dropped = queue.counts.dropped_lines.load(Ordering::Relaxed) as usize;
             drop(queue);
             let output = io::read_to_string(reader).unwrap();
@@ -174,8 +174,8 @@ mod tests {
     #[test]
     fn lines_that_the_stream_refuses_are_counted() {
         let queue = LogOutputQueue::start(std::fs::File::options().write(true).open("/dev/full").unwrap()).unwrap();
-        queue.push(b"one\n");
-        queue.push(b"two\nthree\n");
+        queue.push_or_drop(b"one\n");
+        queue.push_or_drop(b"two\nthree\n");
         queue.flush(Instant::now() + Duration::from_secs(60));
         assert_eq!(queue.counts.dropped_lines.load(Ordering::Relaxed), 3);
     }

@@ -51,7 +51,7 @@ fn read_key(name: &str) -> Result<Option<KeyFromVariable>> {
     let docker_secret = Path::new(DOCKER_SECRETS_DIR).join(&path);
     let path = if docker_secret.is_file() { docker_secret } else { path.into() };
     // The file's mode is not checked, because Docker and Kubernetes mount secrets readable by all.
-    let text = TextFile::open(&path, MAX_SECRET_FILE_LEN).and_then(|file| file.decode_text());
+    let text = TextFile::read_bounded(&path, MAX_SECRET_FILE_LEN).and_then(|file| file.decode_text());
     let value = text_file::extract_secret(&text.with_context(|| format!("cannot read {variable}"))?).to_string();
     ensure!(!value.is_empty(), "{variable} names {}, which is empty", path.display());
     Ok(Some(KeyFromVariable { value, variable, file: Some(path) }))

@@ -76,7 +76,7 @@ pub fn looks_remote(text: &str) -> bool {
 
 /// Returns `text` without a leading `ALIAS/`, for checking the rest before the alias is selected.
 pub fn strip_alias_prefix(text: &str) -> &str {
-    split_alias(text).filter(|(name, _)| alias::find(name).is_ok()).map_or(text, |(_, rest)| rest)
+    split_alias(text).filter(|(name, _)| alias::load_by_name(name).is_ok()).map_or(text, |(_, rest)| rest)
 }
 
 /// Splits `text` into an alias and the rest, if it has the form `ALIAS/BUCKET[/PATH]`. The alias need not exist.

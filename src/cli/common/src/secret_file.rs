@@ -9,16 +9,16 @@ use cairn_storage_base::text_file::TextFile;
 pub const MAX_SECRET_FILE_LEN: u64 = 16 << 10;
 
 /// Reads a file of secrets. Fails if anyone but the file's owner has access to it.
-pub fn open(path: &Path) -> Result<TextFile> {
-    Ok(TextFile::open(path, MAX_SECRET_FILE_LEN)?.require_private()?)
+pub fn read_raw(path: &Path) -> Result<TextFile> {
+    Ok(TextFile::read_bounded(path, MAX_SECRET_FILE_LEN)?.require_private()?)
 }
 
 /// Returns the decoded text of a file of secrets; see [`open`].
 pub fn read(path: &Path) -> Result<String> {
-    Ok(open(path)?.decode_text()?.to_string())
+    Ok(read_raw(path)?.decode_text()?.to_string())
 }
 
 /// Like [`read`], for a PEM file with a private key.
 pub fn read_pem(path: &Path) -> Result<String> {
-    Ok(open(path)?.decode_pem()?.to_string())
+    Ok(read_raw(path)?.decode_pem()?.to_string())
 }

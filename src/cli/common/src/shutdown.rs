@@ -59,13 +59,13 @@ impl ShutdownSignal {
 
 /// Exits without running the destructors of RocksDB's static objects. After a failed or interrupted startup, or with a
 /// hung disk, a thread may still be inside a database, and would abort on finding those objects' locks destroyed.
-pub fn exit(status: u8) -> ! {
+pub fn flush_and_exit(status: u8) -> ! {
     log_output::flush();
     let _ = io::stdout().flush();
     exit_unflushed(status)
 }
 
-/// Like [`exit`], but does not flush standard output, which may block.
+/// Like [`flush_and_exit`], but does not flush standard output, which may block.
 #[expect(unsafe_code, reason = "the standard library has no exit that leaves out the handlers of `atexit`")]
 pub fn exit_unflushed(status: u8) -> ! {
     // SAFETY: `_exit` takes any number, touches no memory of the process, and does not return.

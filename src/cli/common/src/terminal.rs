@@ -2,10 +2,10 @@
 
 use std::io::{self, ErrorKind, Write};
 
-/// Like `println!`, but see [`print`].
+/// Like `println!`, but see [`print_or_exit`].
 #[macro_export]
 macro_rules! outln {
-    ($($argument:tt)+) => { $crate::terminal::print(&(format!($($argument)+) + "\n")) };
+    ($($argument:tt)+) => { $crate::terminal::print_or_exit(&(format!($($argument)+) + "\n")) };
 }
 
 /// Like `eprintln!`, but ignores a failed write. In a process that logs, the line joins the log's queue.
@@ -16,7 +16,7 @@ macro_rules! errln {
 
 /// Writes to standard output. A failure ends the process, so that a lost secret or a truncated result is not taken for
 /// success. If the reader has exited, as `head` does, it ends quietly, with the status that SIGPIPE would give.
-pub fn print(text: &str) {
+pub fn print_or_exit(text: &str) {
     let mut stdout = io::stdout().lock();
     if let Err(error) = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         if error.kind() == ErrorKind::BrokenPipe {

@@ -48,13 +48,13 @@ pub async fn put_chunk(endpoint: &AdminEndpoint, id: ChunkId, bytes: Bytes) -> R
 }
 
 /// Returns the groups that hold buckets.
-pub fn metadata_groups(endpoint: &AdminEndpoint, status: &HealthReport) -> Result<Vec<GroupId>> {
+pub fn require_metadata_groups(endpoint: &AdminEndpoint, status: &HealthReport) -> Result<Vec<GroupId>> {
     let groups = status.groups.iter().map(|group| GroupId(group.group));
     let groups: Vec<_> = groups.filter(|group| *group != ROOT_GROUP).collect();
     ensure!(
         !groups.is_empty(),
         "the cluster reports no metadata groups; see `cairn status{}`",
-        endpoint.command_flags()
+        endpoint.flags_for_suggested_command()
     );
     Ok(groups)
 }

@@ -227,7 +227,7 @@ impl RestoreArgs {
     }
 
     /// Refuses local outputs that were probably meant as remote ones.
-    pub(crate) fn check_outputs(&self) -> Result<()> {
+    pub(crate) fn reject_remote_looking_outputs(&self) -> Result<()> {
         let is_url = self.objects.to.as_ref().is_some_and(|path| path.to_string_lossy().contains("://"));
         ensure!(!is_url, "--to takes a local directory; name a bucket with --as");
         self.directories.iter().chain(&self.objects.to).try_for_each(|path| check_output_directory(path))

@@ -41,17 +41,17 @@ struct DamagedRestoreTotals {
 
 pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result<()> {
     let endpoint = &arguments.endpoint;
-    let flags = arguments.endpoint.command_flags();
+    let flags = arguments.endpoint.flags_for_suggested_command();
     let status = endpoint.call(routes::status()).await?;
-    let groups = api::metadata_groups(endpoint, &status)?;
+    let groups = api::require_metadata_groups(endpoint, &status)?;
     let workers = arguments.worker_count(status.disks.len());
     let mut metadata_faults = RestoreProblemList::default();
     for disk in status.disks.iter().filter(|disk| disk.up) {
-        check_metadata(arguments, &disk.id, &mut metadata_faults).await?;
+        collect_metadata_faults(arguments, &disk.id, &mut metadata_faults).await?;
     }
     let mut totals = DamagedRestoreTotals::default();
     let scan = FsckScheduler::for_groups(groups.iter().map(ToString::to_string).collect(), &status, arguments.verify);
-    let restored = restore_groups(repository, arguments, scan, workers, &mut totals).await;
+    let restored = restore_damaged_chunks(repository, arguments, scan, workers, &mut totals).await;
     // Damaged metadata is the likely cause of a failure.
     restored.or_else(|error| ensure_metadata_intact(&metadata_faults, &flags).and(Err(error)))?;
     let DamagedRestoreTotals { checked, restored, bytes, unreachable, not_restored } = totals;
@@ -69,7 +69,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
             outln!("Damage that no read or scrub has noticed yet is found only with --verify.");
         }
     });
-    not_restored.ensure_none(
+    not_restored.fail_if_any(
         "damaged chunks that could not be restored",
         &format!("`cairn fsck{flags}` names their objects."),
     )?;
@@ -81,7 +81,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
 }
 
 /// Adds the damage in a disk's metadata, with the small objects whose bodies it affects, to `faults`.
-async fn check_metadata(arguments: &RestoreArgs, disk: &str, faults: &mut RestoreProblemList) -> Result<()> {
+async fn collect_metadata_faults(arguments: &RestoreArgs, disk: &str, faults: &mut RestoreProblemList) -> Result<()> {
     let mut after = None::<String>;
     loop {
         let page =
@@ -97,7 +97,7 @@ async fn check_metadata(arguments: &RestoreArgs, disk: &str, faults: &mut Restor
 }
 
 fn ensure_metadata_intact(metadata_faults: &RestoreProblemList, flags: &str) -> Result<()> {
-    metadata_faults.ensure_none(
+    metadata_faults.fail_if_any(
         "problems with the metadata, which --damaged cannot repair",
         &format!(
             "The cluster repairs metadata from other replicas; see `cairn status{flags}`. If there are none, restore \
@@ -106,7 +106,7 @@ fn ensure_metadata_intact(metadata_faults: &RestoreProblemList, flags: &str) -> 
     )
 }
 
-async fn restore_groups<'a>(
+async fn restore_damaged_chunks<'a>(
     repository: &Repository,
     arguments: &'a RestoreArgs,
     mut scan: FsckScheduler<'a>,
@@ -184,7 +184,7 @@ async fn restore_queued_chunks(
 
 /// Returns the length of the restored chunk, or `None` if no backup has it.
 async fn restore_chunk(repository: &Repository, endpoint: &AdminEndpoint, id: ChunkId) -> Result<Option<u64>> {
-    let Some(bytes) = repository.find_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))? else {
+    let Some(bytes) = repository.read_chunk_if_present(&id.hash).await.with_context(|| format!("chunk {id}"))? else {
         return Ok(None);
     };
     api::put_chunk(endpoint, id, bytes.clone()).await?;

@@ -35,15 +35,15 @@ impl RestoreProblemList {
         self.count
     }
 
-    /// Prints the message of [`Self::ensure_none`] as a warning.
+    /// Prints the message of [`Self::fail_if_any`] as a warning.
     pub fn warn_if_any(&self, heading: &str, advice: &str) {
-        if let Err(message) = self.ensure_none(heading, advice) {
+        if let Err(message) = self.fail_if_any(heading, advice) {
             errln!("warning: {message}");
         }
     }
 
     /// Fails if there are faults. `heading` names them in the plural, and `advice` says what to do next.
-    pub fn ensure_none(&self, heading: &str, advice: &str) -> Result<()> {
+    pub fn fail_if_any(&self, heading: &str, advice: &str) -> Result<()> {
         if self.count == 0 {
             return Ok(());
         }

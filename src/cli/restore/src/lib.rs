@@ -92,7 +92,7 @@ async fn with_locked_repository(
     arguments: &RestoreArgs,
     work: impl AsyncFnOnce(&Repository) -> Result<()>,
 ) -> Result<()> {
-    arguments.check_outputs()?;
+    arguments.reject_remote_looking_outputs()?;
     let repository = Repository::open(&arguments.source, &arguments.repository).await?;
     let shutdown = ShutdownSignal::listen()?;
     let lock = repository.lock(LockPurpose::Restore).await?;

@@ -35,15 +35,15 @@ pub struct BackupBucket {
 }
 
 impl BackupBucket {
-    pub async fn open(repository: &Repository, index: &BackupIndex, name: &str) -> Result<Self> {
-        let root = UnpackedGroup::unpack(repository, index, ROOT_GROUP).await?;
+    pub async fn unpack_from_backup(repository: &Repository, index: &BackupIndex, name: &str) -> Result<Self> {
+        let root = UnpackedGroup::unpack_to_temp_dir(repository, index, ROOT_GROUP).await?;
         let entry = root.find_bucket(index, name)?;
         let Some(user) = root.query(queries::UserById { id: entry.owner })? else {
             bail!("backup {} lacks the owner of bucket {name}", index.name)
         };
         let owner = RestoreOwner::Original { id: user.id, name: user.name.clone(), is_root: user.root };
 
-        let group = UnpackedGroup::unpack(repository, index, entry.group).await?;
+        let group = UnpackedGroup::unpack_to_temp_dir(repository, index, entry.group).await?;
         let settings = group.query(queries::BucketSettings { bucket: entry.id })?;
         let BucketSettingValues { epoch: Some(_), values: settings } = settings else {
             bail!("backup {} has no bucket {name}", index.name)
@@ -70,9 +70,9 @@ impl BackupBucket {
         self.group.match_path(self.entry.id, path)
     }
 
-    /// See [`UnpackedGroup::list`].
+    /// See [`UnpackedGroup::start_listing`].
     pub fn list(&self, prefix: &str) -> BackupListing<'_> {
-        self.group.list(self.entry.id, prefix)
+        self.group.start_listing(self.entry.id, prefix)
     }
 
     /// Returns a version's whole record, for [`Self::resolve_stored_data`]. `None` if it is absent or a delete marker.

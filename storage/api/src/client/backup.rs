@@ -93,11 +93,11 @@ pub struct BackupSession {
 /// # Errors
 /// See [`BackupError`]. The holds are then released, or lapse.
 pub async fn begin_backup(client: &Client) -> Result<BackupSession, BackupError> {
-    require_level(client)?;
+    require_backup_level(client)?;
     let id = rand::random();
     let capture = async {
         hold_all_groups(client, id, false).await?;
-        capture_groups(client, id).await
+        open_exports_with_retries(client, id).await
     };
     let session = capture.await;
     if session.is_err() {
@@ -112,7 +112,7 @@ pub async fn begin_backup(client: &Client) -> Result<BackupSession, BackupError>
 /// # Errors
 /// [`BackupError::Lapsed`], [`BackupError::Service`].
 pub async fn renew_backup(client: &Client, id: u64) -> Result<(), BackupError> {
-    require_level(client)?;
+    require_backup_level(client)?;
     hold_all_groups(client, id, true).await
 }
 
@@ -121,7 +121,7 @@ pub async fn renew_backup(client: &Client, id: u64) -> Result<(), BackupError> {
 /// # Errors
 /// [`BackupError::Lapsed`] if it cannot be recorded for that reason; [`BackupError::Service`].
 pub async fn end_backup(client: &Client, id: u64, completed_name: Option<&str>) -> Result<(), BackupError> {
-    require_level(client)?;
+    require_backup_level(client)?;
     let record_result = match completed_name {
         Some(name) => {
             submit_backup_command(client, ROOT_GROUP, BackupCommand::Complete { id, name: name.to_owned() }).await
@@ -146,7 +146,7 @@ pub async fn read_export_frame(
     (group, source): (GroupId, ExportSource),
     number: u64,
 ) -> Result<Option<Bytes>, BackupError> {
-    require_level(client)?;
+    require_backup_level(client)?;
     let ExportSource { replica, disk, attempt } = source;
     let deadline = Instant::now() + FRAME_TIMEOUT;
     while Instant::now() < deadline {
@@ -177,7 +177,7 @@ pub async fn fetch_backup_status(client: &Client) -> Result<BackupStatus, Backup
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn record_destination(
+pub async fn record_latest_backup_at(
     client: &Client,
     location: [u8; 32],
     name: &str,
@@ -234,7 +234,7 @@ pub async fn fetch_unfinished_restore(client: &Client) -> Result<Option<Unfinish
     client.read(ROOT_GROUP, queries::UnfinishedRestore {}).await
 }
 
-fn require_level(client: &Client) -> Result<(), LevelTooLow> {
+fn require_backup_level(client: &Client) -> Result<(), LevelTooLow> {
     client.level().require(ClusterLevel::V4, "Online backup")
 }
 
@@ -266,13 +266,13 @@ async fn submit_backup_command(client: &Client, group: GroupId, command: BackupC
     }
 }
 
-async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, BackupError> {
+async fn open_exports_with_retries(client: &Client, id: u64) -> Result<BackupSession, BackupError> {
     let groups = all_groups(client);
     let deadline = Instant::now() + CAPTURE_TIMEOUT;
     let mut attempt = 0;
     let mut pause_ms = FIRST_PAUSE_MS;
     loop {
-        let failure = match try_capture(client, &groups, id, attempt, pause_ms).await {
+        let failure = match pause_and_open_exports(client, &groups, id, attempt, pause_ms).await {
             Err(failure @ (BackupError::Unsettled | BackupError::Service(_))) => failure,
             result => return result,
         };
@@ -288,7 +288,7 @@ async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, Backu
     }
 }
 
-async fn try_capture(
+async fn pause_and_open_exports(
     client: &Client,
     groups: &[GroupId],
     id: u64,

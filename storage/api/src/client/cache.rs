@@ -101,7 +101,7 @@ impl ReadCacheGenerations {
 
     /// Caches a result if it fits. The time `requested_at` must be read before the query was sent, because the lease counts
     /// from it.
-    pub fn insert(
+    pub fn insert_if_fits(
         &mut self,
         key: &ReadCacheKey,
         response: QueryResponse,
@@ -177,7 +177,7 @@ impl CachingMetaService {
         match self.inner.query(key.0, query).await? {
             QueryResponse::LeasedObject { settings, object, marker, lease } => {
                 let response = QueryResponse::Object { settings: Some(settings), object, marker };
-                self.generations.lock().insert(&key, response.clone(), requested_at, lease);
+                self.generations.lock().insert_if_fits(&key, response.clone(), requested_at, lease);
                 Ok(response)
             }
             response => Ok(response),
@@ -234,7 +234,12 @@ mod tests {
         for _ in 0..3 {
             for number in 0..1000 {
                 cache.lookup(&key(number), now);
-                cache.insert(&key(number), QueryResponse::Referenced(vec![true; 16 << 10]), now, KEY_LEASE_DURATION);
+                cache.insert_if_fits(
+                    &key(number),
+                    QueryResponse::Referenced(vec![true; 16 << 10]),
+                    now,
+                    KEY_LEASE_DURATION,
+                );
             }
             let hits =
                 (0..1000).filter(|number| matches!(cache.lookup(&key(*number), now), ReadCacheLookup::Hit(_))).count();

@@ -347,11 +347,11 @@ impl Client {
         self.map()
     }
 
-    pub fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
+    pub fn disk_service(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
         self.disks.disk(id)
     }
 
-    pub fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
+    pub fn repair_service(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
         self.disks.repair_disk(id)
     }
 
@@ -378,7 +378,7 @@ impl Client {
     ///
     /// # Errors
     /// No node responds.
-    pub async fn overview(&self) -> Result<ClusterOverview, ServiceError> {
+    pub async fn fetch_overview(&self) -> Result<ClusterOverview, ServiceError> {
         self.disks.overview().await
     }
 }

@@ -52,7 +52,7 @@ pub struct LevelSurvey {
 
 impl LevelSurvey {
     /// Requests the levels of every node of `map`, after raising them to `raise_to` if that is given.
-    async fn collect(client: &Client, map: ClusterMap, raise_to: Option<UpgradeLevels>) -> Self {
+    async fn query_or_raise_levels(client: &Client, map: ClusterMap, raise_to: Option<UpgradeLevels>) -> Self {
         let survey_node = async |node: &NodeEntry| NodeLevelSurvey {
             node: node.clone(),
             report: client.disks.level_report(node.id, raise_to).await,
@@ -108,7 +108,7 @@ impl LevelSurvey {
 
 /// Requests the levels of all nodes in the newest cluster map that this process knows. Needs no quorum.
 pub async fn survey_levels(client: &Client) -> LevelSurvey {
-    LevelSurvey::collect(client, (*client.map()).clone(), None).await
+    LevelSurvey::query_or_raise_levels(client, (*client.map()).clone(), None).await
 }
 
 /// Raises the cluster to [`ClusterLevel::NEWEST`], after which older releases can no longer be used. Returns the resulting
@@ -118,7 +118,7 @@ pub async fn survey_levels(client: &Client) -> LevelSurvey {
 /// See [`UpgradeError`]; after `Blocked` nothing has changed.
 pub async fn finish_upgrade(client: &Client) -> Result<LevelSurvey, UpgradeError> {
     let target = ClusterLevel::NEWEST;
-    let before = LevelSurvey::collect(client, fetch_committed_map(client).await?, None).await;
+    let before = LevelSurvey::query_or_raise_levels(client, fetch_committed_map(client).await?, None).await;
     if before.level >= target {
         return Ok(before);
     }
@@ -128,9 +128,9 @@ pub async fn finish_upgrade(client: &Client) -> Result<LevelSurvey, UpgradeError
     }
 
     let required_levels = Some(UpgradeLevels { required: target, active: before.level });
-    let prepared = LevelSurvey::collect(client, before.map, required_levels).await;
+    let prepared = LevelSurvey::query_or_raise_levels(client, before.map, required_levels).await;
     // From here on no old node can join, but one may have joined since the first survey.
-    let recheck = LevelSurvey::collect(client, fetch_committed_map(client).await?, None).await;
+    let recheck = LevelSurvey::query_or_raise_levels(client, fetch_committed_map(client).await?, None).await;
     let mut problems = prepared.blockers(target);
     if problems.is_empty() {
         problems = recheck.blockers(target).into_iter().chain(recheck.unprepared_disk_messages(target)).collect();
@@ -141,7 +141,8 @@ pub async fn finish_upgrade(client: &Client) -> Result<LevelSurvey, UpgradeError
 
     let commit_result = commit_level(client, &recheck.map, target).await;
     commit_result.map_err(|error| UpgradeError::Interrupted(vec![format!("a metadata group failed: {error}")]))?;
-    let activated = LevelSurvey::collect(client, recheck.map, Some(UpgradeLevels::settled_at(target))).await;
+    let activated =
+        LevelSurvey::query_or_raise_levels(client, recheck.map, Some(UpgradeLevels::settled_at(target))).await;
     Ok(LevelSurvey { level: target, ..activated })
 }
 

@@ -34,7 +34,7 @@ pub async fn measure_garbage(client: &Client) -> MeasuredBytes {
 pub async fn measure_marked_chunks(client: &Client) -> MeasuredBytes {
     let map = client.map();
     let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
-        let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
+        let service = client.repair_service(disk.id).filter(|_| client.is_up(disk.id))?;
         let scan = timeout(USAGE_QUERY_TIMEOUT, service.walk(false)).await.ok()?.ok()?;
         Some(MeasuredBytes { bytes: scan.condemned_bytes, is_partial: scan.finished_ms.is_none() && scan.chunks > 0 })
     });

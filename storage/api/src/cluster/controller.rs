@@ -215,7 +215,7 @@ impl<'a> VoterSites<'a> {
 
     /// Rates `site` as the place for a voter beside the group's `others`. `vacated` is the site that the voter has now,
     /// if any; the load is counted without it.
-    fn cost(&self, site: DiskSite, others: &[DiskSite], vacated: Option<DiskSite>) -> VoterCost {
+    fn placement_cost(&self, site: DiskSite, others: &[DiskSite], vacated: Option<DiskSite>) -> VoterCost {
         let on_node = others.iter().filter(|other| other.node == site.node).count();
         let in_rack = others.iter().filter(|other| other.rack == site.rack).count();
         let on_device = others.iter().filter(|other| other.device == site.device).count();
@@ -234,7 +234,10 @@ impl<'a> VoterSites<'a> {
     /// Returns the disks that are not known to lack the space for a voter that is on `from`.
     fn sites_with_space_for(&self, from: DiskSite) -> impl Iterator<Item = DiskSite> {
         let id = |site: DiskSite| self.topology.disk_entry(site).id;
-        self.with_space.iter().copied().filter(move |to| self.spaces.fits_voter(id(from), id(*to)) != Some(false))
+        self.with_space
+            .iter()
+            .copied()
+            .filter(move |to| self.spaces.has_space_for_voter(id(from), id(*to)) != Some(false))
     }
 
     /// Returns the cheapest of `sites`. Free space counts for less than crowding, and for more than load. Among equals,
@@ -351,9 +354,10 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         let others = self.disks.sites(&staying);
         let id = |site: DiskSite| self.disks.topology.disk_entry(site).id;
         let fits = |to: &DiskSite| {
-            entry.all_replicas().all(|(_, taken)| taken != id(*to)) && self.disks.spaces.fits_snapshot(bytes, id(*to))
+            entry.all_replicas().all(|(_, taken)| taken != id(*to))
+                && self.disks.spaces.has_space_for_snapshot(bytes, id(*to))
         };
-        let cost = |site| self.disks.cost(site, &others, Some(from));
+        let cost = |site| self.disks.placement_cost(site, &others, Some(from));
         let to = self.disks.cheapest_site(self.disks.with_space.iter().copied().filter(fits), cost)?;
         (cost(to).crowding <= cost(from).crowding).then(|| id(to))
     }
@@ -397,7 +401,10 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
                 .iter()
                 .copied()
                 .filter(|candidate| !taken.contains(candidate) && !sites.contains(candidate));
-            let Some(best) = self.disks.cheapest_site(free, |site| self.disks.cost(site, &sites, None)) else { break };
+            let Some(best) = self.disks.cheapest_site(free, |site| self.disks.placement_cost(site, &sites, None))
+            else {
+                break;
+            };
             sites.push(best);
         }
         // While the disks that it needs are down, a larger group may survive fewer nodes than the present one.
@@ -444,7 +451,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
             let site = self.disks.topology.site(voter.1)?;
             let mut others = self.disks.sites(voters);
             others.retain(|other| *other != site);
-            Some(RatedVoter { voter: *voter, site, cost: self.disks.cost(site, &others, Some(site)), others })
+            Some(RatedVoter { voter: *voter, site, cost: self.disks.placement_cost(site, &others, Some(site)), others })
         })
     }
 
@@ -453,7 +460,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         let are_all_running = voters.iter().all(|voter| self.is_running(voter));
         let moves = self.voter_costs(voters).filter_map(|rated| {
             let RatedVoter { voter: (replaced, _), site: from, cost: current_cost, others } = rated;
-            let cost = |site| self.disks.cost(site, &others, Some(from));
+            let cost = |site| self.disks.placement_cost(site, &others, Some(from));
             let is_elsewhere = |site: &DiskSite| site.node != from.node && !others.contains(site);
             let spread = || {
                 let free = self.disks.candidates.iter().copied().filter(|to| !others.contains(to));

@@ -2,7 +2,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::types::{ClusterId, NodeEntry, ROOT_GROUP};
-use cairn_storage_testing::fixtures::disk;
+use cairn_storage_testing::fixtures::disk_id;
 use proptest::prelude::*;
 
 use super::*;
@@ -48,14 +48,14 @@ fn cluster_map(nodes: &[u64], groups: u32) -> ClusterMap {
         nodes: distinct.into_iter().map(entry).collect(),
         disks: (1..).zip(nodes).map(|(number, node)| active_disk(number, *node)).collect(),
         groups: (0..=groups)
-            .map(|group| GroupEntry::new(GroupId(group), vec![(ReplicaId(u64::from(group) + 1), disk(1))]))
+            .map(|group| GroupEntry::new(GroupId(group), vec![(ReplicaId(u64::from(group) + 1), disk_id(1))]))
             .collect(),
         ..ClusterMap::default()
     }
 }
 
 fn active_disk(number: u8, node: u64) -> DiskEntry {
-    DiskEntry { id: disk(number), node: NodeId(node), weight: 1, state: DiskState::Active }
+    DiskEntry { id: disk_id(number), node: NodeId(node), weight: 1, state: DiskState::Active }
 }
 
 /// Applies plans as the group leaders would, until nothing changes.
@@ -116,7 +116,8 @@ fn voters_spread_over_the_nodes_as_these_join() {
 fn replicas_are_spread_over_the_disks_of_a_node() {
     let map = plan_until_stable(cluster_map(&[1, 2, 3, 3, 3, 3], 7), &FakeHealth::default());
     for number in 3..=6 {
-        let load = map.groups.iter().flat_map(GroupEntry::all_replicas).filter(|(_, id)| *id == disk(number)).count();
+        let load =
+            map.groups.iter().flat_map(GroupEntry::all_replicas).filter(|(_, id)| *id == disk_id(number)).count();
         assert_eq!(load, 2, "disk {number}");
     }
 }
@@ -139,12 +140,13 @@ fn an_unreachable_disk_is_marked_out_replaced_and_reactivated() {
 #[test]
 fn without_a_spare_disk_an_unreachable_voter_stays_and_a_removed_one_leaves() {
     let mut map = plan_until_stable(cluster_map(&[1, 2, 3], 1), &FakeHealth::default());
-    let out = FakeHealth { down: HashSet::from([disk(3)]), out: HashSet::from([disk(3)]), ..FakeHealth::default() };
+    let out =
+        FakeHealth { down: HashSet::from([disk_id(3)]), out: HashSet::from([disk_id(3)]), ..FakeHealth::default() };
     map = plan_until_stable(map, &out);
     assert_eq!(voter_disks(&map, ROOT_GROUP).len(), 3);
-    map.disks.iter_mut().find(|entry| entry.id == disk(3)).unwrap().state = DiskState::Removed;
+    map.disks.iter_mut().find(|entry| entry.id == disk_id(3)).unwrap().state = DiskState::Removed;
     map = plan_until_stable(map, &out);
-    assert_eq!(voter_disks(&map, ROOT_GROUP), BTreeSet::from([disk(1), disk(2)]));
+    assert_eq!(voter_disks(&map, ROOT_GROUP), BTreeSet::from([disk_id(1), disk_id(2)]));
 }
 
 #[test]
@@ -190,15 +192,15 @@ fn leaders_are_spread_over_the_nodes_until_nobody_has_two_more_than_another() {
 #[test]
 fn a_group_is_not_handed_over_to_a_disk_that_is_down_or_while_its_voters_change() {
     let map = plan_until_stable(cluster_map(&[1, 2, 3], 3), &FakeHealth::default());
-    let leaders: Vec<_> = map.groups.iter().map(|group| (group.id, ReplicaId(1), disk(1))).collect();
-    let down = FakeHealth { down: HashSet::from([disk(2), disk(3)]), ..FakeHealth::default() };
+    let leaders: Vec<_> = map.groups.iter().map(|group| (group.id, ReplicaId(1), disk_id(1))).collect();
+    let down = FakeHealth { down: HashSet::from([disk_id(2), disk_id(3)]), ..FakeHealth::default() };
     assert_eq!(pick_leadership_transfer(&map, &down, &leaders, NodeId(1), |_, _| true), None);
     assert!(pick_leadership_transfer(&map, &FakeHealth::default(), &leaders, NodeId(1), |_, _| true).is_some());
     let none = |_: GroupId, _: ReplicaId| false;
     assert_eq!(pick_leadership_transfer(&map, &FakeHealth::default(), &leaders, NodeId(1), none), None);
     let mut changing = map;
     for group in &mut changing.groups {
-        group.leaving.push((ReplicaId(99), disk(3)));
+        group.leaving.push((ReplicaId(99), disk_id(3)));
     }
     assert_eq!(pick_leadership_transfer(&changing, &FakeHealth::default(), &leaders, NodeId(1), |_, _| true), None);
 }
@@ -212,11 +214,11 @@ fn voter_on(map: &ClusterMap, group: GroupId, on: DiskId) -> (GroupId, ReplicaId
 #[test]
 fn a_voter_lost_on_a_healthy_disk_is_replaced_there_if_no_other_disk_is_free() {
     let map = plan_until_stable(cluster_map(&[1, 2, 3], 1), &FakeHealth::default());
-    let lost = voter_on(&map, ROOT_GROUP, disk(2));
+    let lost = voter_on(&map, ROOT_GROUP, disk_id(2));
     let health = FakeHealth { lost: HashSet::from([lost]), ..FakeHealth::default() };
     let after = plan_until_stable(map.clone(), &health);
     assert_eq!(voter_disks(&after, ROOT_GROUP), voter_disks(&map, ROOT_GROUP));
-    assert_ne!(voter_on(&after, ROOT_GROUP, disk(2)), lost, "by another replica");
+    assert_ne!(voter_on(&after, ROOT_GROUP, disk_id(2)), lost, "by another replica");
     assert_eq!(after.group(GroupId(1)), map.group(GroupId(1)), "nothing else moves");
     assert!(after.disks.iter().all(|disk| disk.state == DiskState::Active));
 }
@@ -224,30 +226,33 @@ fn a_voter_lost_on_a_healthy_disk_is_replaced_there_if_no_other_disk_is_free() {
 #[test]
 fn a_new_replica_on_a_lost_voters_disk_replaces_that_voter() {
     let mut map = cluster_map(&[1, 2, 3, 4, 5], 0);
-    let all = (1..=5).map(|number| (ReplicaId(u64::from(number)), disk(number))).collect();
+    let all = (1..=5).map(|number| (ReplicaId(u64::from(number)), disk_id(number))).collect();
     map.groups = vec![GroupEntry::new(ROOT_GROUP, all)];
     map.disks[3].state = DiskState::Out;
     map.disks[4].state = DiskState::Draining;
     let lost = HashSet::from([(ROOT_GROUP, ReplicaId(2))]);
-    let health = FakeHealth { down: HashSet::from([disk(4), disk(5)]), lost, ..FakeHealth::default() };
+    let health = FakeHealth { down: HashSet::from([disk_id(4), disk_id(5)]), lost, ..FakeHealth::default() };
     assert_eq!(plan_next_map(&map, &health), None, "two of five do not decide");
-    let health = FakeHealth { down: HashSet::from([disk(4)]), ..health };
+    let health = FakeHealth { down: HashSet::from([disk_id(4)]), ..health };
     let next = plan_next_map(&map, &health).unwrap();
     let joining = &next.groups[0].joining;
-    assert_eq!(joining.iter().map(|one| (one.disk, one.replaces)).collect::<Vec<_>>(), [(disk(2), Some(ReplicaId(2)))]);
+    assert_eq!(
+        joining.iter().map(|one| (one.disk, one.replaces)).collect::<Vec<_>>(),
+        [(disk_id(2), Some(ReplicaId(2)))]
+    );
 }
 
 #[test]
 fn nothing_is_replaced_without_a_running_majority() {
     let map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
-    let lost = |number| voter_on(&map, ROOT_GROUP, disk(number));
+    let lost = |number| voter_on(&map, ROOT_GROUP, disk_id(number));
     let two = FakeHealth { lost: HashSet::from([lost(1), lost(2)]), ..FakeHealth::default() };
     assert_eq!(plan_next_map(&map, &two), None);
     let one_and_down =
-        FakeHealth { lost: HashSet::from([lost(1)]), down: HashSet::from([disk(2)]), ..FakeHealth::default() };
+        FakeHealth { lost: HashSet::from([lost(1)]), down: HashSet::from([disk_id(2)]), ..FakeHealth::default() };
     assert_eq!(plan_next_map(&map, &one_and_down), None);
     let mut alone = cluster_map(&[1], 0);
-    alone.groups[0].replicas = vec![lost(1)].into_iter().map(|(_, replica)| (replica, disk(1))).collect();
+    alone.groups[0].replicas = vec![lost(1)].into_iter().map(|(_, replica)| (replica, disk_id(1))).collect();
     assert_eq!(plan_next_map(&alone, &two), None);
 }
 
@@ -264,7 +269,7 @@ fn voters_that_failed_on_replicated_data_are_not_replaced() {
 #[test]
 fn a_same_disk_replacement_is_abandoned_if_the_voter_runs_again() {
     let map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
-    let lost = voter_on(&map, ROOT_GROUP, disk(2));
+    let lost = voter_on(&map, ROOT_GROUP, disk_id(2));
     let health = FakeHealth { lost: HashSet::from([lost]), ..FakeHealth::default() };
     let next = plan_next_map(&map, &health).unwrap();
     let next = ClusterMap { epoch: Epoch(map.epoch.0 + 1), ..next };
@@ -280,12 +285,12 @@ fn a_same_disk_replacement_is_abandoned_if_the_voter_runs_again() {
 
 #[test]
 fn a_drained_voter_leaves_without_a_successor_only_if_there_can_be_none() {
-    let down = |number| FakeHealth { down: HashSet::from([disk(number)]), ..FakeHealth::default() };
+    let down = |number| FakeHealth { down: HashSet::from([disk_id(number)]), ..FakeHealth::default() };
     let mut map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
     map.disks[2].state = DiskState::Draining;
     assert_eq!(
         voter_disks(&plan_until_stable(map.clone(), &FakeHealth::default()), ROOT_GROUP),
-        BTreeSet::from([disk(1), disk(2)])
+        BTreeSet::from([disk_id(1), disk_id(2)])
     );
     assert_eq!(plan_next_map(&map, &down(2)), None, "the two that stay must both run");
     map.disks.push(active_disk(4, 3));
@@ -335,7 +340,7 @@ fn two_failures_get_as_many_voters_as_help() {
 #[test]
 fn a_group_neither_grows_nor_shrinks_into_a_weaker_one_while_a_disk_is_down() {
     let three = plan_until_stable(cluster_map(&[1, 1, 2, 2, 3], 0), &FakeHealth::default());
-    let spare = (1..=5).map(disk).find(|disk| !voter_disks(&three, ROOT_GROUP).contains(disk)).unwrap();
+    let spare = (1..=5).map(disk_id).find(|disk| !voter_disks(&three, ROOT_GROUP).contains(disk)).unwrap();
     let down = FakeHealth { down: HashSet::from([spare]), ..FakeHealth::default() };
     assert_eq!(plan_next_map(&with_failures(three.clone(), 2), &down), None);
     let back = with_failures(plan_until_stable(with_failures(three, 2), &FakeHealth::default()), 1);
@@ -347,9 +352,9 @@ fn a_group_neither_grows_nor_shrinks_into_a_weaker_one_while_a_disk_is_down() {
 #[test]
 fn five_voters_drop_those_that_are_out_and_grow_again() {
     let five = plan_until_stable(with_failures(cluster_map(&[1, 2, 3, 4, 5], 0), 2), &FakeHealth::default());
-    let gone = HashSet::from([disk(4), disk(5)]);
+    let gone = HashSet::from([disk_id(4), disk_id(5)]);
     let three = plan_until_stable(five, &FakeHealth { down: gone.clone(), out: gone, ..FakeHealth::default() });
-    assert_eq!(voter_disks(&three, ROOT_GROUP), BTreeSet::from([1, 2, 3].map(disk)));
+    assert_eq!(voter_disks(&three, ROOT_GROUP), BTreeSet::from([1, 2, 3].map(disk_id)));
     assert_eq!(voter_disks(&plan_until_stable(three, &FakeHealth::default()), ROOT_GROUP).len(), 5);
 }
 
@@ -358,7 +363,7 @@ fn a_group_without_a_majority_keeps_its_removed_voters_for_the_recovery() {
     let mut map = plan_until_stable(with_failures(cluster_map(&[1, 2, 3, 4], 0), 2), &FakeHealth::default());
     map.disks[2..].iter_mut().for_each(|disk| disk.state = DiskState::Removed);
     assert_eq!(
-        plan_next_map(&map, &FakeHealth { down: HashSet::from([disk(3), disk(4)]), ..FakeHealth::default() }),
+        plan_next_map(&map, &FakeHealth { down: HashSet::from([disk_id(3), disk_id(4)]), ..FakeHealth::default() }),
         None
     );
 }
@@ -369,11 +374,11 @@ fn no_voter_moves_within_a_node_or_to_a_full_disk_for_an_even_load() {
     single.disks.push(active_disk(4, 1));
     assert_eq!(plan_next_map(&single, &FakeHealth::default()), None);
 
-    let full = FakeHealth { full: HashSet::from([disk(4)]), ..FakeHealth::default() };
+    let full = FakeHealth { full: HashSet::from([disk_id(4)]), ..FakeHealth::default() };
     let mut map = cluster_map(&[1, 2, 3, 4], 4);
     map.groups = plan_until_stable(cluster_map(&[1, 2, 3], 4), &FakeHealth::default()).groups;
     assert_eq!(plan_next_map(&map, &full), None);
-    assert_eq!(plan_next_map(&map, &FakeHealth { down: HashSet::from([disk(1)]), ..FakeHealth::default() }), None);
+    assert_eq!(plan_next_map(&map, &FakeHealth { down: HashSet::from([disk_id(1)]), ..FakeHealth::default() }), None);
     let next = plan_next_map(&map, &FakeHealth::default()).unwrap();
     assert_eq!(next.groups.iter().map(|group| group.joining.len()).collect::<Vec<_>>(), [1, 1, 1, 0, 0]);
 }
@@ -458,7 +463,7 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
             let free = free << 20;
             let space =
                 DiskSpace { file_system, capacity: 1 << 30, free, metadata_bytes: 300 << 20, ..DiskSpace::default() };
-            (NodeId(1), disk(number), space)
+            (NodeId(1), disk_id(number), space)
         };
         let next = plan_next_map_with_space(
             &map,
@@ -468,7 +473,7 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
         Some(next.groups[0].joining.iter().map(|joining| joining.disk).collect::<Vec<_>>())
     };
     assert_eq!(joining([500, 500, 500, 1000]), None);
-    assert_eq!(joining([500, 10, 500, 1000]), Some(vec![disk(4)]));
+    assert_eq!(joining([500, 10, 500, 1000]), Some(vec![disk_id(4)]));
     assert_eq!(joining([500, 10, 500, 200]), None);
 }
 
@@ -480,13 +485,13 @@ fn voters_spread_over_the_metadata_devices_of_a_node() {
     map.disks.extend([active_disk(4, 1), active_disk(5, 1)]);
     let planned = |devices: [u64; 5]| {
         let space =
-            |(number, file_system)| (disk(number), DiskSpace { file_system, free: 1 << 40, ..DiskSpace::default() });
+            |(number, file_system)| (disk_id(number), DiskSpace { file_system, free: 1 << 40, ..DiskSpace::default() });
         let spaces = SpaceByDisk::default().with_metadata((1..).zip(devices).map(space));
         let joining = plan_next_map_with_space(&map, &FakeHealth::default(), &spaces)?.groups[0].joining[0];
         Some((map.groups[0].replicas.iter().find(|voter| Some(voter.0) == joining.replaces).unwrap().1, joining.disk))
     };
     let (from, to) = planned([1, 1, 2, 2, 3]).unwrap();
-    assert!(from != disk(3) && to == disk(5), "from {from} to {to}");
+    assert!(from != disk_id(3) && to == disk_id(5), "from {from} to {to}");
     assert_eq!(planned([1, 2, 3, 1, 2]), None);
     assert_eq!(planned([1, 1, 2, 2, 2]), None);
 }
@@ -499,7 +504,7 @@ fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> Space
     let space = |(number, free): (u8, &u64)| {
         let space =
             DiskSpace { file_system: number.into(), capacity: 1 << 30, free: free << 20, ..DiskSpace::default() };
-        (NodeId(1), disk(number), space)
+        (NodeId(1), disk_id(number), space)
     };
     let snapshot = Some(SnapshotShortage { bytes: 300 << 20, missing_bytes: 1, fits_without_state: false });
     let shortage = SpaceShortage { group: ROOT_GROUP, replica, disk: on, snapshot };
@@ -510,20 +515,20 @@ fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> Space
 fn a_voter_or_learner_without_space_for_its_snapshot_moves_to_a_disk_that_has_it() {
     let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
     map.disks.extend([active_disk(4, 1), active_disk(5, 1)]);
-    let voter = *map.groups[0].replicas.iter().find(|(_, on)| *on == disk(2)).unwrap();
+    let voter = *map.groups[0].replicas.iter().find(|(_, on)| *on == disk_id(2)).unwrap();
     let learners = |map: &ClusterMap, free_mib: [u64; 5], member| {
         let next =
             plan_next_map_with_space(map, &FakeHealth::default(), &spaces_with_refused_snapshot(&free_mib, member))?;
         Some(next.groups[0].joining.iter().map(|joining| (joining.disk, joining.replaces)).collect::<Vec<_>>())
     };
     assert_eq!(learners(&map, [900, 200, 900, 200, 200], voter), None);
-    assert_eq!(learners(&map, [900, 200, 900, 200, 900], voter), Some(vec![(disk(5), Some(voter.0))]));
+    assert_eq!(learners(&map, [900, 200, 900, 200, 900], voter), Some(vec![(disk_id(5), Some(voter.0))]));
 
-    let learner = JoiningReplica { replica: ReplicaId(77), disk: disk(4), replaces: Some(voter.0) };
+    let learner = JoiningReplica { replica: ReplicaId(77), disk: disk_id(4), replaces: Some(voter.0) };
     map.groups[0].joining.push(learner);
     assert_eq!(learners(&map, [900, 200, 900, 200, 200], (learner.replica, learner.disk)), None);
     let moved = learners(&map, [900, 200, 900, 200, 900], (learner.replica, learner.disk));
-    assert_eq!(moved, Some(vec![(disk(5), Some(voter.0))]));
+    assert_eq!(moved, Some(vec![(disk_id(5), Some(voter.0))]));
 }
 
 #[test]
@@ -531,8 +536,11 @@ fn a_move_that_cannot_finish_makes_way_for_the_replacement_of_a_lost_voter() {
     let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
     map.disks.push(active_disk(4, 1));
     let [moved, lost, _] = map.groups[0].replicas[..] else { panic!("three voters") };
-    map.groups[0].joining.push(JoiningReplica { replica: ReplicaId(77), disk: disk(4), replaces: Some(moved.0) });
+    map.groups[0].joining.push(JoiningReplica { replica: ReplicaId(77), disk: disk_id(4), replaces: Some(moved.0) });
     let health = FakeHealth { lost: [(ROOT_GROUP, lost.0)].into(), ..FakeHealth::default() };
-    let spaces = spaces_with_refused_snapshot(&[900, 900, 900, 200], (ReplicaId(77), disk(4)));
-    assert_eq!(plan_next_map_with_space(&map, &health, &spaces).unwrap().groups[0].leaving, [(ReplicaId(77), disk(4))]);
+    let spaces = spaces_with_refused_snapshot(&[900, 900, 900, 200], (ReplicaId(77), disk_id(4)));
+    assert_eq!(
+        plan_next_map_with_space(&map, &health, &spaces).unwrap().groups[0].leaving,
+        [(ReplicaId(77), disk_id(4))]
+    );
 }

@@ -6,7 +6,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId, PlacementRow, StorageForm};
 /// fewest [`count_spare_pieces`] come first; equally weak rows keep the order of the tables.
 pub fn rows_in_fill_order(map: &ClusterMap, disk: DiskId, is_up: impl Fn(DiskId) -> bool) -> Vec<(StorageForm, usize)> {
     let mut filling = Vec::new();
-    for (form, table) in map.layout.current_tables() {
+    for (form, table) in map.layout.tables_for_new_pieces() {
         for (number, row) in table.rows().iter().enumerate() {
             if row.slots.iter().any(|slot| slot.disk == disk && slot.filling) {
                 filling.push((count_spare_pieces(form, row, &is_up), form, number));
@@ -22,7 +22,8 @@ pub fn rows_in_fill_order(map: &ClusterMap, disk: DiskId, is_up: impl Fn(DiskId)
 pub fn count_spare_pieces(form: StorageForm, row: &PlacementRow, is_up: impl Fn(DiskId) -> bool) -> isize {
     let is_filling =
         |disk, position: usize| row.slots.get(position).is_some_and(|slot| slot.disk == disk && slot.filling);
-    let holders = row.holders().filter(|(disk, position)| !is_filling(*disk, *position) && is_up(*disk));
+    let holders =
+        row.assigned_and_leaving_disks().filter(|(disk, position)| !is_filling(*disk, *position) && is_up(*disk));
     let (mut pieces, needed): (Vec<_>, _) = match form {
         StorageForm::Copies => (holders.map(|(disk, _)| (Some(disk), 0)).collect(), 1),
         StorageForm::Shards(scheme) => (holders.map(|(_, position)| (None, position)).collect(), scheme.data_shards()),
@@ -34,7 +35,7 @@ pub fn count_spare_pieces(form: StorageForm, row: &PlacementRow, is_up: impl Fn(
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_testing::fixtures::disk;
+    use cairn_storage_testing::fixtures::disk_id;
     use std::sync::Arc;
 
     use cairn_storage_base::types::{ErasureScheme, Leaver, PlacementTable, ShardTable, Slot};
@@ -44,8 +45,8 @@ mod tests {
     /// A row in which disk 1 is filling, and each leaver had the given slot.
     fn row(slots: &[u8], leaving: &[(u8, u8)]) -> PlacementRow {
         PlacementRow {
-            slots: slots.iter().map(|number| Slot { disk: disk(*number), filling: *number == 1 }).collect(),
-            leaving: leaving.iter().map(|&(number, position)| Leaver { disk: disk(number), position }).collect(),
+            slots: slots.iter().map(|number| Slot { disk: disk_id(*number), filling: *number == 1 }).collect(),
+            leaving: leaving.iter().map(|&(number, position)| Leaver { disk: disk_id(number), position }).collect(),
             ..PlacementRow::default()
         }
     }
@@ -62,8 +63,8 @@ mod tests {
         map.layout.shards = Some(ShardTable { scheme, table: Arc::new(PlacementTable::new(shards).unwrap()) });
         let copies = StorageForm::Copies;
         let shards = StorageForm::Shards(scheme);
-        let order = rows_in_fill_order(&map, disk(1), |id| id < disk(8));
+        let order = rows_in_fill_order(&map, disk_id(1), |id| id < disk_id(8));
         assert_eq!(order, [(shards, 1), (copies, 3), (shards, 0), (copies, 2), (copies, 0)]);
-        assert_eq!(rows_in_fill_order(&map, disk(2), |_| true), []);
+        assert_eq!(rows_in_fill_order(&map, disk_id(2), |_| true), []);
     }
 }

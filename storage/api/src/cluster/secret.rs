@@ -162,7 +162,7 @@ fn read_secret(directories: &[PathBuf]) -> Result<SavedValue<ClusterSecret>, Sta
     let verbatim = |file: &TextFile| ClusterSecret::new(str::from_utf8(file.bytes()).ok()?).ok();
     let was_in_use = |secret: &ClusterSecret| {
         directories.iter().any(|directory| {
-            let open = |name| TextFile::open(&directory.join(name), MAX_FILE_LEN).ok();
+            let open = |name| TextFile::read_bounded(&directory.join(name), MAX_FILE_LEN).ok();
             open(FINGERPRINT_FILE).is_some_and(|file| file.bytes() == secret.fingerprint().as_bytes())
                 || open(SECRET_FILE).is_some_and(|file| verbatim(&file).as_ref() == Some(secret))
         })
@@ -202,7 +202,8 @@ pub fn resolve_root_credentials(
 
 /// Returns the root credentials saved in a directory, if they are readable and valid. Changes nothing.
 pub fn load_root_credentials(directory: &Path) -> Option<RootCredentials> {
-    RootCredentials::from_file(&TextFile::open(&directory.join(ROOT_CREDENTIALS_FILE), MAX_FILE_LEN).ok()?).ok()?
+    RootCredentials::from_file(&TextFile::read_bounded(&directory.join(ROOT_CREDENTIALS_FILE), MAX_FILE_LEN).ok()?)
+        .ok()?
 }
 
 /// Saves the root credentials in every directory, in place of any that are there.
@@ -232,7 +233,7 @@ fn read_first_usable<T>(
     let mut unusable = Vec::new();
     for directory in directories {
         let path = directory.join(name);
-        let parsed = match TextFile::open(&path, MAX_FILE_LEN) {
+        let parsed = match TextFile::read_bounded(&path, MAX_FILE_LEN) {
             Ok(file) => parse(&file),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.problem.to_string()),
@@ -265,7 +266,7 @@ fn save_in_all_directories(directories: &[PathBuf], name: &str, text: &str) -> R
     let mut failure = None;
     for directory in directories {
         let path = directory.join(name);
-        if TextFile::open(&path, MAX_FILE_LEN).is_ok_and(|existing| existing.bytes() == text.as_bytes()) {
+        if TextFile::read_bounded(&path, MAX_FILE_LEN).is_ok_and(|existing| existing.bytes() == text.as_bytes()) {
             is_saved = true;
             continue;
         }

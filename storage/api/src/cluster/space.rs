@@ -112,7 +112,7 @@ impl SpaceByDisk {
     }
 
     /// Whether a disk is known to have space for a snapshot of `bytes`.
-    pub fn fits_snapshot(&self, bytes: u64, disk: DiskId) -> bool {
+    pub fn has_space_for_snapshot(&self, bytes: u64, disk: DiskId) -> bool {
         self.metadata_space(disk)
             .or(self.disk_space(disk))
             .is_some_and(|space| space.spare_for_moves() >= i128::from(bytes))
@@ -161,7 +161,7 @@ impl SpaceByDisk {
 
     /// Whether `to` has space for a voter that is on `from` now. Raft groups do not report their size, so this requires
     /// space for all the metadata of `from`. `None` if either disk does not report its space.
-    pub fn fits_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
+    pub fn has_space_for_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
         let from = self.disk_space(from)?;
         let to = self.metadata_space(to).or(self.disk_space(to))?;
         Some(to.spare_for_moves() >= i128::from(from.metadata_bytes) + MAX_CHUNK_LEN as i128)
@@ -216,7 +216,8 @@ impl SpaceByDisk {
         for disk in map.disks.iter().filter(|disk| disk.accepts_chunks()) {
             nodes.entry(disk.node).or_default().push(self.usable_bytes.get(&disk.id).copied().unwrap_or(0));
         }
-        let width = if let StorageForm::Shards(scheme) = form { scheme.width() } else { map.copy_count().max(1) };
+        let width =
+            if let StorageForm::Shards(scheme) = form { scheme.width() } else { map.achievable_copy_count().max(1) };
         let per_slot = total.div_ceil(width as u64);
         let holds_row = |slots: &usize| nodes.values().map(|disks| disks.len().min(*slots)).sum::<usize>() >= width;
         let slots_per_node = (1..width).find(holds_row).unwrap_or(width) as u64;

@@ -57,13 +57,14 @@ pub fn covers_all_chunks(map: &ClusterMap, is_holder: impl Fn(DiskId) -> bool) -
 pub(super) fn has_unreadable_range(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> bool {
     let cluster = ToleranceModel::new(map, is_up);
     if !map.layout.uses_ranges() {
-        return map.copy_count() > 0 && cluster.rendezvous_tolerance().is_none();
+        return map.achievable_copy_count() > 0 && cluster.rendezvous_tolerance().is_none();
     }
-    map.layout.current_tables().any(|(form, table)| {
+    map.layout.tables_for_new_pieces().any(|(form, table)| {
         table.rows().iter().any(|row| match form {
-            StorageForm::Copies => !cluster.may_serve(row, |_| true),
+            StorageForm::Copies => !cluster.may_have_all_pieces_up(row, |_| true),
             StorageForm::Shards(scheme) => {
-                let served = (0..scheme.width()).filter(|shard| cluster.may_serve(row, |position| position == *shard));
+                let served = (0..scheme.width())
+                    .filter(|shard| cluster.may_have_all_pieces_up(row, |position| position == *shard));
                 served.count() < scheme.data_shards()
             }
         })
@@ -96,7 +97,7 @@ pub(super) fn current_tolerance_with_voters(
             .chain(evidence.weakest_chunk.map(|chunk| Some(cluster.adjust_for_shared_devices(chunk)))),
     );
     let tolerance = voters(|all| all / 2 + 1).weakest(chunks);
-    let mut text = match format_losses(tolerance) {
+    let mut text = match format_survivable_losses(tolerance) {
         Some(losses) => format!("survives the loss of {losses}"),
         None => "survives no further failure".to_owned(),
     };
@@ -105,8 +106,8 @@ pub(super) fn current_tolerance_with_voters(
     // By default a write waits for only two of its three copies, so the third is not advertised.
     let is_promised = map.layout.failures > 1 || map.layout.scheme().is_some();
     let data_survives_more = data_tolerance.disks > tolerance.disks || data_tolerance.nodes > tolerance.nodes;
-    if let Some(losses) =
-        format_losses(data_tolerance).filter(|_| is_promised && data_survives_more && evidence.unknown.is_none())
+    if let Some(losses) = format_survivable_losses(data_tolerance)
+        .filter(|_| is_promised && data_survives_more && evidence.unknown.is_none())
     {
         text = format!("{text}; stored data survives the loss of {losses}");
     }
@@ -133,15 +134,15 @@ fn weakest_tolerance(all: impl Iterator<Item = Option<FailureTolerance>>) -> Fai
 }
 
 /// Lists the losses, such as "any 1 node or any 2 disks". Omits a count that the larger domain implies.
-fn format_losses(FailureTolerance { disks, nodes, racks }: FailureTolerance) -> Option<String> {
+fn format_survivable_losses(FailureTolerance { disks, nodes, racks }: FailureTolerance) -> Option<String> {
     let counts = [(racks, 0, "rack"), (nodes, racks, "node"), (disks, nodes, "disk")];
     let nontrivial = counts.into_iter().filter(|(count, implied, _)| count > implied);
     nontrivial
-        .map(|(count, _, noun)| format!("any {}", pluralize(count, noun)))
+        .map(|(count, _, noun)| format!("any {}", count_with_noun(count, noun)))
         .reduce(|all, one| format!("{all} or {one}"))
 }
 
-fn pluralize(count: usize, noun: &str) -> String {
+fn count_with_noun(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -193,7 +194,7 @@ impl<'a> ToleranceModel<'a> {
     ///
     /// A slot that is filling in place of a leaver which is down still lacks pieces. Any other filling slot may belong to
     /// a disk that has returned with its pieces.
-    fn may_serve(&self, row: &PlacementRow, is_wanted: impl Fn(usize) -> bool) -> bool {
+    fn may_have_all_pieces_up(&self, row: &PlacementRow, is_wanted: impl Fn(usize) -> bool) -> bool {
         let is_up = |disk| self.site_if_up(disk).is_some();
         let is_member = |disk| {
             self.topology.site(disk).is_some_and(|site| self.topology.disk_entry(site).state != DiskState::Removed)
@@ -242,7 +243,7 @@ impl<'a> ToleranceModel<'a> {
     fn rendezvous_tolerance_among(&self, was_active: impl Fn(&DiskEntry) -> bool) -> Option<FailureTolerance> {
         let active = self.topology.select_sites(was_active);
         let down: Vec<DiskSite> = active.iter().copied().filter(|site| !self.up[site.disk]).collect();
-        let copies = self.map.copy_count();
+        let copies = self.map.achievable_copy_count();
         // The domains that a chunk's copies span, and the most copies that can be down.
         let spread = |domain: fn(&DiskSite) -> usize| {
             let spanned = domain_sizes(&active, domain).len().min(copies);
@@ -279,14 +280,16 @@ impl<'a> ToleranceModel<'a> {
         if present < needed {
             sentences.push(format!(
                 "Surviving the loss of {} takes {needed} {noun}s, and the cluster has {present}: add {}.",
-                pluralize(failures, noun),
-                pluralize(needed - present, noun)
+                count_with_noun(failures, noun),
+                count_with_noun(needed - present, noun)
             ));
         }
         if down > 0 {
             let (verb, pronoun) = if down == 1 { ("is", "it") } else { ("are", "them") };
-            sentences
-                .push(format!("{} {verb} down: bring {pronoun} back or replace {pronoun}.", pluralize(down, "disk")));
+            sentences.push(format!(
+                "{} {verb} down: bring {pronoun} back or replace {pronoun}.",
+                count_with_noun(down, "disk")
+            ));
         }
         let disks_per_device = self.topology.max_disks_per_device();
         if noun == "disk" && disks_per_device > 1 {

@@ -5,7 +5,7 @@ use cairn_storage_base::placement;
 use cairn_storage_base::types::{
     ChunkId, Epoch, ErasureScheme, GroupEntry, Leaver, NodeEntry, NodeId, PlacementTable, ROOT_GROUP, ShardTable, Slot,
 };
-use cairn_storage_testing::fixtures::disk;
+use cairn_storage_testing::fixtures::disk_id;
 use proptest::prelude::*;
 
 use super::*;
@@ -14,12 +14,12 @@ use super::*;
 fn cluster_map(nodes: &[u64], voters: u8, failures: u8) -> ClusterMap {
     let node = |id: &u64| NodeEntry { id: NodeId(*id), address: String::new(), rack: String::new() };
     let entry = |(node, number): (&u64, u8)| DiskEntry {
-        id: disk(number),
+        id: disk_id(number),
         node: NodeId(*node),
         weight: 1,
         state: DiskState::Active,
     };
-    let voters = (0..voters).map(|number| (ReplicaId(number.into()), disk(number))).collect();
+    let voters = (0..voters).map(|number| (ReplicaId(number.into()), disk_id(number))).collect();
     let mut map = ClusterMap {
         nodes: nodes.iter().collect::<BTreeSet<_>>().into_iter().map(node).collect(),
         disks: nodes.iter().zip(0..).map(entry).collect(),
@@ -31,7 +31,7 @@ fn cluster_map(nodes: &[u64], voters: u8, failures: u8) -> ClusterMap {
 }
 
 fn row(width: u8) -> PlacementRow {
-    let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
+    let slots = (0..width).map(|number| Slot { disk: disk_id(number), filling: false }).collect();
     PlacementRow { epoch: Epoch(1), slots, leaving: Vec::new() }
 }
 
@@ -104,7 +104,7 @@ fn a_filling_slot_counts_only_through_the_leaver_of_its_position() {
     let survives = |position: u8, down: &[u8]| {
         let mut shards = row(6);
         shards.slots[5].filling = true;
-        shards.leaving.push(Leaver { disk: disk(6), position });
+        shards.leaving.push(Leaver { disk: disk_id(6), position });
         tolerance_without(&with_erasure_coding(cluster_map(&[1; 7], 5, 2), 4, shards), down).tolerance.disks
     };
     assert_eq!([survives(5, &[]), survives(5, &[6]), survives(4, &[])], [2, 1, 1]);
@@ -142,8 +142,9 @@ fn disks_that_share_a_metadata_device_count_as_one() {
     use crate::cluster::space::DiskSpace;
 
     let with_devices = |map: &ClusterMap, devices: &[u64]| {
-        let space =
-            |(device, number): (&u64, u8)| (disk(number), DiskSpace { file_system: *device, ..DiskSpace::default() });
+        let space = |(device, number): (&u64, u8)| {
+            (disk_id(number), DiskSpace { file_system: *device, ..DiskSpace::default() })
+        };
         let spaces = SpaceByDisk::default().with_metadata(devices.iter().zip(0..).map(space));
         current_tolerance_with_voters(map, |_| true, |_, _| true, &ChunkEvidence::default(), &spaces).tolerance.disks
     };

@@ -54,8 +54,9 @@ pub(super) struct ParsedKeyFile {
 /// encrypted by that release must stay readable.
 pub(super) fn parse_key_file(content: &[u8]) -> Result<ParsedKeyFile, KeyFileError> {
     let raw = str::from_utf8(content).unwrap_or_default();
-    let legacy_first_line =
-        numbered_lines(raw).next().filter(|_| numbered_lines(raw).all(|(_, line)| line.len() >= MIN_MASTER_KEY_LEN));
+    let legacy_first_line = numbered_nonempty_lines(raw)
+        .next()
+        .filter(|_| numbered_nonempty_lines(raw).all(|(_, line)| line.len() >= MIN_MASTER_KEY_LEN));
     let text = match text_file::decode(content) {
         // Random bytes may include a NUL.
         Err(_) if legacy_first_line.is_some() => Zeroizing::new(raw.to_owned()),
@@ -69,7 +70,7 @@ pub(super) fn parse_key_file(content: &[u8]) -> Result<ParsedKeyFile, KeyFileErr
 
     let mut misread: Vec<MisreadKey> = Vec::new();
     // An editor may have added or removed the BOM, or moved the line that had it, since data was sealed.
-    for (number, line) in numbered_lines(raw).chain(numbered_lines(&text)) {
+    for (number, line) in numbered_nonempty_lines(raw).chain(numbered_nonempty_lines(&text)) {
         let bare = line.trim_start_matches(BOM).trim();
         let holds_key = numbered_keys.iter().any(|(_, key)| line.contains(key.as_str()));
         let is_guessable = text_file::is_comment(bare) && !is_key(bare) || !holds_key;
@@ -93,7 +94,7 @@ pub(super) fn parse_key_file(content: &[u8]) -> Result<ParsedKeyFile, KeyFileErr
     let level_1_key_index = legacy_first_line.and_then(|(_, old)| misread.iter().position(|known| *known.text == old));
     let ambiguous =
         |(number, line): &(usize, &str)| first.is_some_and(|(first, _)| *number < first) && is_commentlike_key(line);
-    let ambiguous_lines = numbered_lines(&text).filter(ambiguous).map(|(number, _)| number).collect();
+    let ambiguous_lines = numbered_nonempty_lines(&text).filter(ambiguous).map(|(number, _)| number).collect();
     Ok(ParsedKeyFile {
         keys: numbered_keys.into_iter().map(|(_, key)| key).collect(),
         misread,
@@ -102,7 +103,7 @@ pub(super) fn parse_key_file(content: &[u8]) -> Result<ParsedKeyFile, KeyFileErr
     })
 }
 
-fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+fn numbered_nonempty_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty())
 }
 
@@ -131,7 +132,7 @@ fn parse_intended_keys(text: &str) -> Result<Vec<(usize, Zeroizing<String>)>, Ke
         }
     }
     if keys.is_empty() {
-        let passwords = numbered_lines(text).filter(|(_, line)| is_commentlike_key(line));
+        let passwords = numbered_nonempty_lines(text).filter(|(_, line)| is_commentlike_key(line));
         keys.extend(passwords.map(|(number, line)| (number, Zeroizing::new(line.to_owned()))));
     }
     match keys.iter().find(|(_, key)| key.len() < MIN_MASTER_KEY_LEN) {

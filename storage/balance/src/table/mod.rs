@@ -106,7 +106,7 @@ pub fn plan_table_step(
             }
         }
     }
-    upkeep::limit_leavers(&mut planner.rows, topology);
+    upkeep::forget_excess_out_leavers(&mut planner.rows, topology);
     match planner.rows {
         Cow::Borrowed(_) => None,
         Cow::Owned(rows) => PlacementTable::new(rows),
@@ -139,8 +139,10 @@ impl<'a> TablePlanner<'a> {
     ) -> Self {
         let (width, needed) = row_shape(topology, form);
         let spread = SpreadRule::new(topology, width, needed);
-        let slot_disks: Vec<Vec<_>> =
-            rows.iter().map(|row| row.slots.iter().map(|slot| topology.disk_index(slot.disk)).collect()).collect();
+        let slot_disks: Vec<Vec<_>> = rows
+            .iter()
+            .map(|row| row.slots.iter().map(|slot| topology.accepting_disk_index(slot.disk)).collect())
+            .collect();
         let loads = TableLoads::new(&spread, needed, &slot_disks, slack_percent);
         let changed_rows = vec![false; rows.len()];
         let leavers = upkeep::count_reachable_leavers(&rows, topology);
@@ -168,7 +170,7 @@ impl<'a> TablePlanner<'a> {
     /// Returns the row's leavers that accept chunks and still have pieces of the slot at `position`.
     fn former_holders(&self, row_number: usize, position: usize) -> impl Iterator<Item = usize> + '_ {
         let leavers = self.rows[row_number].leaving.iter().filter(move |leaver| self.has_pieces_of(leaver, position));
-        leavers.filter_map(|leaver| self.topology.disk_index(leaver.disk))
+        leavers.filter_map(|leaver| self.topology.accepting_disk_index(leaver.disk))
     }
 
     /// Whether a disk is handing over other shards of the row than those of `position`.

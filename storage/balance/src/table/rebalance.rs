@@ -99,7 +99,7 @@ impl TablePlanner<'_> {
                 return None;
             }
             let draft = self.draft_row(row_number, Some(position));
-            let mut receivers = self.loads.receivers(corrects_both || !is_overloaded);
+            let mut receivers = self.loads.disks_short_of_slots(corrects_both || !is_overloaded);
             let receiver = receivers.find(|receiver| {
                 self.spread.can_add(&draft, *receiver) && !self.is_leaving_other_slot(row_number, position, *receiver)
             })?;

@@ -27,7 +27,7 @@ pub fn apply_reports(
     };
     for (disk, report) in reports {
         // A disk that takes no writes falls behind again.
-        for version in report.filled.iter().filter(|_| topology.disk_index(*disk).is_some()) {
+        for version in report.filled.iter().filter(|_| topology.accepting_disk_index(*disk).is_some()) {
             if let Some(row_number) = current_row_number(rows, version)
                 && let Some(position) = rows[row_number].slot_of(*disk)
                 && rows[row_number].slots[position].filling
@@ -97,7 +97,7 @@ pub fn remove_surplus_copy_slots(rows: &mut Cow<[PlacementRow]>, topology: &Topo
 
 /// Forgets leavers that are out while the table has more than [`MAX_LEAVERS`]. If such a disk returns, its own scan
 /// finds the pieces that no row names, and hands them over.
-pub fn limit_leavers(rows: &mut Cow<[PlacementRow]>, topology: &Topology) {
+pub fn forget_excess_out_leavers(rows: &mut Cow<[PlacementRow]>, topology: &Topology) {
     let mut excess = rows.iter().map(|row| row.leaving.len()).sum::<usize>().saturating_sub(MAX_LEAVERS);
     for row_number in 0..rows.len() {
         while excess > 0

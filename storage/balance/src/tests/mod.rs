@@ -61,7 +61,7 @@ fn commit_map(map: &mut ClusterMap, new: ClusterMap) {
 /// Returns the reports of disks that have finished their work on the rows that `is_done` selects.
 fn completion_reports(map: &ClusterMap, mut is_done: impl FnMut() -> bool) -> Vec<(DiskId, RangeReport)> {
     let mut reports: BTreeMap<DiskId, RangeReport> = BTreeMap::new();
-    for (form, table) in map.layout.current_tables() {
+    for (form, table) in map.layout.tables_for_new_pieces() {
         for (row, number) in table.rows().iter().zip(0..).filter(|_| is_done()) {
             let version = RowVersion { form, rows: table.rows().len() as u32, number, epoch: row.epoch };
             for slot in row.slots.iter().filter(|slot| slot.filling) {
@@ -82,7 +82,7 @@ fn run_checked_step(map: &mut ClusterMap, reports: &[(DiskId, RangeReport)]) -> 
     let new = plan_placement_step(map, reports)?;
     let topology = Topology::from_map(map);
     let mut moved = BTreeMap::new();
-    for (form, table) in new.layout.current_tables() {
+    for (form, table) in new.layout.tables_for_new_pieces() {
         let Some(old) = map.layout.table(form) else { continue };
         let before = |number: usize| &old.rows()[number * old.rows().len() / table.rows().len()];
         let rows = table.rows().iter().enumerate();
@@ -102,7 +102,7 @@ fn check_row(
     old: &PlacementRow,
     new: &PlacementRow,
 ) -> usize {
-    let accepts = |disk: DiskId| topology.disk_index(disk).is_some();
+    let accepts = |disk: DiskId| topology.accepting_disk_index(disk).is_some();
     let state = |disk: DiskId| map.disk(disk).unwrap().state;
     let width =
         if let StorageForm::Shards(scheme) = form { scheme.width() } else { topology.disks.len().min(topology.copies) };
@@ -177,7 +177,7 @@ fn feasible_shares(map: &ClusterMap, form: StorageForm) -> BTreeMap<DiskId, f64>
 
 /// Checks that each disk is within 5% of its feasible share, or within one slot.
 fn assert_balanced(map: &ClusterMap) {
-    for (form, table) in map.layout.current_tables() {
+    for (form, table) in map.layout.tables_for_new_pieces() {
         let counts = count_slots(table, 0..16);
         for (disk, share) in feasible_shares(map, form) {
             let actual = *counts.get(&disk).unwrap_or(&0) as f64;

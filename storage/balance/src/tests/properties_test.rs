@@ -35,7 +35,7 @@ fn best_possible_node_tolerance(map: &ClusterMap, width: usize, needed: usize) -
 
 fn assert_settled(map: &ClusterMap) {
     assert_balanced(map);
-    for (form, table) in map.layout.current_tables() {
+    for (form, table) in map.layout.tables_for_new_pieces() {
         let Some(best) = best_possible_node_tolerance(map, table.rows()[0].slots.len(), pieces_needed(form)) else {
             continue;
         };
@@ -85,7 +85,7 @@ proptest! {
     #[test]
     fn no_row_survives_more_racks_at_the_same_node_tolerance(map in any_cluster(9), parity in 1..3u8) {
         let map = with_tables(map, &format!("{}+{parity}", 2 * parity));
-        for (form, table) in map.layout.current_tables() {
+        for (form, table) in map.layout.tables_for_new_pieces() {
             let score = |disks: &[DiskId]| FailureTolerance::for_disks(&map, disks, pieces_needed(form)).map(|it| (it.nodes, it.racks));
             let subsets = (0..1u32 << map.disks.len()).filter(|set| set.count_ones() as usize == table.rows()[0].slots.len());
             let disks = |set: u32| map.disks.iter().zip(0..).filter(move |(_, bit)| (set >> bit) & 1u32 == 1);

@@ -17,7 +17,7 @@ pub use tolerance::FailureTolerance;
 
 use crate::types::{ChunkId, ClusterMap, DiskEntry, DiskId, NodeId};
 
-/// Ranks all disks that accept chunks, for a chunk's copies. The first [`ClusterMap::copy_count`] are its assigned disks,
+/// Ranks all disks that accept chunks, for a chunk's copies. The first [`ClusterMap::achievable_copy_count`] are its assigned disks,
 /// and the next ones stand in for those that are down or full.
 pub fn ranked_disks(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     let mut ranking = disks_from_table(chunk, map);
@@ -75,13 +75,13 @@ pub fn rendezvous_ranking(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     ranking
 }
 
-/// Returns the chunk's assigned disks: the first [`ClusterMap::copy_count`] of [`ranked_disks`].
+/// Returns the chunk's assigned disks: the first [`ClusterMap::achievable_copy_count`] of [`ranked_disks`].
 pub fn assigned_disks(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     let mut assigned = disks_from_table(chunk, map);
-    if assigned.len() < map.copy_count() {
+    if assigned.len() < map.achievable_copy_count() {
         assigned = ranked_disks(chunk, map);
     }
-    assigned.truncate(map.copy_count());
+    assigned.truncate(map.achievable_copy_count());
     assigned
 }
 

@@ -18,7 +18,7 @@ pub use self::timeline::{DiskCall, TimeBreakdown, WaitPhase};
 use crate::types::DiskId;
 
 tokio::task_local! {
-    static CURRENT: Option<RequestContext>;
+    static CURRENT: Option<TaskRequestContext>;
 }
 
 /// Identifies a client's request in responses and logs, as 16 upper-case hexadecimal digits.
@@ -55,7 +55,7 @@ impl fmt::Display for RequestId {
 
 /// The context of one request. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct RequestContext {
+pub struct TaskRequestContext {
     pub id: RequestId,
     timeline: Option<Arc<Mutex<RequestTimeline>>>,
     failure: Arc<Mutex<RecordedFailure>>,
@@ -67,7 +67,7 @@ struct RecordedFailure {
     is_caused_by_client: bool,
 }
 
-impl RequestContext {
+impl TaskRequestContext {
     /// Creates a context whose timers do nothing.
     pub fn new(id: RequestId) -> Self {
         Self { id, timeline: None, failure: Arc::default() }
@@ -186,7 +186,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_spawned_task_has_the_context_only_if_it_inherits_it() {
-        let context = RequestContext::with_tracing(RequestId::random(), Instant::now());
+        let context = TaskRequestContext::with_tracing(RequestId::random(), Instant::now());
         let call = |disk| async move {
             drop(PhaseTimer::start_disk_call(DiskId([disk; 16])));
             current_request_id()

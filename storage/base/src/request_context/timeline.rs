@@ -81,27 +81,27 @@ impl RequestTimeline {
 
     /// Begins a wait, and returns its id.
     pub(super) fn begin_wait(&mut self, phase: WaitPhase, disk: Option<DiskId>, now: Instant) -> u64 {
-        self.advance(now);
+        self.attribute_time_until(now);
         self.next_id += 1;
         self.waits.insert(self.next_id, OpenWait { phase, disk, started: now });
         self.next_id
     }
 
     pub(super) fn end_wait(&mut self, id: u64, now: Instant) {
-        self.advance(now);
+        self.attribute_time_until(now);
         if let Some(wait) = self.waits.remove(&id) {
             self.counted.record_disk_call(&wait, now);
         }
     }
 
     pub(super) fn breakdown(&mut self, now: Instant) -> TimeBreakdown {
-        self.advance(now);
+        self.attribute_time_until(now);
         let mut breakdown = self.counted;
         self.waits.values().for_each(|wait| breakdown.record_disk_call(wait, now));
         breakdown
     }
 
-    fn advance(&mut self, now: Instant) {
+    fn attribute_time_until(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(self.counted_until);
         self.counted_until += elapsed;
         self.counted.total += elapsed;

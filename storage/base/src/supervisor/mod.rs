@@ -80,7 +80,7 @@ pub fn start_watchdog(exit: fn() -> !) -> io::Result<()> {
         loop {
             std::thread::sleep(crate::timer::until_next_tick(registry::WATCHDOG_INTERVAL));
             mark_thread_idle();
-            registry::advance_watchdog(&mut stuck);
+            registry::tick_and_report_stuck_tasks(&mut stuck);
         }
     })
 }

@@ -138,7 +138,7 @@ pub(super) fn wake_tasks_named(name: &str) {
 }
 
 /// Advances the time by one [`WATCHDOG_INTERVAL`], and reports the changes in `stuck`, the names of the stuck tasks.
-pub(super) fn advance_watchdog(stuck: &mut Vec<String>) {
+pub(super) fn tick_and_report_stuck_tasks(stuck: &mut Vec<String>) {
     NOW_SECONDS.fetch_add(WATCHDOG_INTERVAL.as_secs(), Relaxed);
     let now_stuck = task_problems().into_iter().filter(|problem| problem.panic.is_none()).map(|problem| problem.task);
     let previously_stuck = std::mem::replace(stuck, now_stuck.collect());

@@ -95,14 +95,14 @@ impl DataLayout {
     }
 
     /// Returns the tables that take new pieces: that of the current scheme, if any, then that of copies.
-    pub fn current_tables(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
+    pub fn tables_for_new_pieces(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
         let shards = self.shards.iter().map(|shards| (StorageForm::Shards(shards.scheme), &*shards.table));
         shards.chain(self.copies.iter().map(|table| (StorageForm::Copies, &**table)))
     }
 
     /// Returns all tables in the order in which readers try them: the current ones, then the retiring ones.
     pub fn tables(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
-        self.current_tables()
+        self.tables_for_new_pieces()
             .chain(self.retiring.iter().map(|shards| (StorageForm::Shards(shards.scheme), &*shards.table)))
     }
 
@@ -124,6 +124,6 @@ impl DataLayout {
     /// Returns an epoch that rises whenever the form or the assigned disks of a chunk change. Two nodes that compute
     /// the same epoch agree on where the chunk belongs.
     pub fn assignment_epoch(&self, id: &ChunkId) -> Epoch {
-        self.current_tables().map(|(_, table)| table.row_of(id).epoch).fold(self.epoch, Epoch::max)
+        self.tables_for_new_pieces().map(|(_, table)| table.row_of(id).epoch).fold(self.epoch, Epoch::max)
     }
 }

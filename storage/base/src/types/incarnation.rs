@@ -21,7 +21,7 @@ pub const MAX_INCARNATIONS: usize = 16;
 impl Incarnation {
     /// Returns the history `history` plus a new incarnation numbered at least `min_incarnation`. Drops the oldest entries
     /// beyond `MAX_INCARNATIONS`.
-    pub fn extend_history(history: &[Self], min_incarnation: u64) -> Vec<Self> {
+    pub fn history_with_new_incarnation(history: &[Self], min_incarnation: u64) -> Vec<Self> {
         let next = history.last().map_or(1, |last| last.incarnation.saturating_add(1)).max(min_incarnation);
         // 52 bits, to fit a JSON number exactly.
         let newest = Self { incarnation: next, instance: (rand::random::<u64>() >> 12).max(1) };
@@ -56,14 +56,17 @@ mod tests {
     #[test]
     fn a_stale_copy_is_detected_however_often_it_is_started() {
         let image = vec![incarnation_with(3, 30), incarnation_with(5, 50)];
-        let mut disk = Incarnation::extend_history(&image, 0);
-        disk = Incarnation::extend_history(&disk, 9);
+        let mut disk = Incarnation::history_with_new_incarnation(&image, 0);
+        disk = Incarnation::history_with_new_incarnation(&disk, 9);
         let remembered = disk[disk.len() - 1];
         assert_eq!(remembered.incarnation, 9);
-        assert!(remembered.is_in_history(&disk) && remembered.is_in_history(&Incarnation::extend_history(&disk, 0)));
+        assert!(
+            remembered.is_in_history(&disk)
+                && remembered.is_in_history(&Incarnation::history_with_new_incarnation(&disk, 0))
+        );
         let mut copy = image;
         for _ in 0..12 {
-            copy = Incarnation::extend_history(&copy, 0);
+            copy = Incarnation::history_with_new_incarnation(&copy, 0);
             assert!(!remembered.is_in_history(&copy), "{copy:?}");
         }
         // The disk's history skips the remembered incarnation.
@@ -72,7 +75,7 @@ mod tests {
 
     #[test]
     fn incarnations_from_release_0_1_0_are_trusted() {
-        let disk = Incarnation::extend_history(&[incarnation_with(5, 0)], 0);
+        let disk = Incarnation::history_with_new_incarnation(&[incarnation_with(5, 0)], 0);
         assert_eq!(disk[1].incarnation, 6);
         assert!(incarnation_with(5, 0).is_in_history(&disk) && incarnation_with(2, 0).is_in_history(&disk));
         assert!(!incarnation_with(7, 0).is_in_history(&disk));
@@ -82,7 +85,7 @@ mod tests {
     fn the_incarnation_history_is_bounded() {
         let mut history = Vec::new();
         for _ in 0..40 {
-            history = Incarnation::extend_history(&history, 0);
+            history = Incarnation::history_with_new_incarnation(&history, 0);
         }
         assert_eq!((history.len(), history[0].incarnation, history[15].incarnation), (MAX_INCARNATIONS, 25, 40));
     }

@@ -79,7 +79,7 @@ impl UpgradeLevels {
 
     /// Returns the higher of each level. `required` is also raised to at least `active`.
     #[must_use]
-    pub fn merge(self, other: Self) -> Self {
+    pub fn max_of_each(self, other: Self) -> Self {
         let active = self.active.max(other.active);
         Self { required: self.required.max(other.required).max(active), active }
     }

@@ -179,7 +179,7 @@ impl ClusterMap {
 
     /// The target number of copies of each chunk: [`DataLayout::target_copy_count`], or fewer if fewer disks accept chunks.
     #[inline]
-    pub fn copy_count(&self) -> usize {
+    pub fn achievable_copy_count(&self) -> usize {
         self.disks.iter().filter(|disk| disk.accepts_chunks()).take(self.layout.target_copy_count()).count()
     }
 

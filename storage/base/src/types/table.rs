@@ -49,7 +49,7 @@ impl PlacementRow {
     }
 
     /// Returns each disk that the row names with its slot: the assigned disks in order, then the leaving ones.
-    pub fn holders(&self) -> impl Iterator<Item = (DiskId, usize)> + '_ {
+    pub fn assigned_and_leaving_disks(&self) -> impl Iterator<Item = (DiskId, usize)> + '_ {
         let assigned = self.slots.iter().zip(0..).map(|(slot, position)| (slot.disk, position));
         assigned.chain(self.leaving.iter().map(|leaver| (leaver.disk, leaver.position.into())))
     }

@@ -197,8 +197,8 @@ impl ChunkIndex {
     }
 
     /// Lists up to `limit` unused segment records that wait for hole punching, starting at `from`.
-    pub fn list_freed(&self, from: RecordLocation, limit: usize) -> Result<Vec<FreedRecord>, ChunkError> {
-        let items = self.freed_cache.read(Bound::Included(from), limit, |start, limit| {
+    pub fn list_awaiting_hole_punch(&self, from: RecordLocation, limit: usize) -> Result<Vec<FreedRecord>, ChunkError> {
+        let items = self.freed_cache.read_through(Bound::Included(from), limit, |start, limit| {
             let from = seek_key(&[FREED_PREFIX], start.map(|location| freed_key(location).to_vec()));
             self.scan_range(&from, vec![FREED_PREFIX + 1], limit, "freed record", |key, value| {
                 decode_freed(key, value).map(|freed| (freed.location, freed))
@@ -208,7 +208,7 @@ impl ChunkIndex {
     }
 
     /// Whether the segment record at this location is unused and waits for hole punching.
-    pub fn is_freed(&self, location: RecordLocation) -> Result<bool, ChunkError> {
+    pub fn awaits_hole_punch(&self, location: RecordLocation) -> Result<bool, ChunkError> {
         Ok(self.db.get_pinned(freed_key(location))?.is_some())
     }
 
@@ -242,14 +242,14 @@ impl ChunkIndex {
 
     /// Returns the offset from which an earlier recovery failed to read the segment, if any. The segment must be
     /// replayed from there, even if that precedes the checkpoint.
-    pub fn unread_offset(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
+    pub fn failed_replay_offset(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
         let Some(value) = self.db.get_pinned(segment_key(UNREAD_PREFIX, segment))? else { return Ok(None) };
         u64_at(&value, 0).map(Some).ok_or_else(|| malformed_error("unread segment"))
     }
 
     /// Returns the position before which all segment records are indexed or abandoned, so crash recovery starts there.
     /// Without a stored checkpoint, returns the start of the first segment.
-    pub fn checkpoint(&self) -> Result<RecordLocation, ChunkError> {
+    pub fn load_checkpoint(&self) -> Result<RecordLocation, ChunkError> {
         let Some(value) = self.db.get_pinned(CHECKPOINT_KEY)? else { return Ok(RecordLocation::default()) };
         let decode = || Some(RecordLocation { segment: u64_at(&value, 0)?, offset: u64_at(&value, 8)? });
         decode().ok_or_else(|| malformed_error("checkpoint"))
@@ -300,7 +300,7 @@ impl IndexChanges {
     }
 
     /// Queues the unused segment record at `location` for hole punching.
-    pub fn add_freed(&mut self, location: RecordLocation, len: u32, id: &ChunkId) {
+    pub fn queue_hole_punch(&mut self, location: RecordLocation, len: u32, id: &ChunkId) {
         let mut value = [0; 8 + ChunkId::LEN];
         value[..8].copy_from_slice(&record_len(len).to_le_bytes());
         value[8..].copy_from_slice(&id.to_bytes());
@@ -309,7 +309,7 @@ impl IndexChanges {
     }
 
     /// Removes the segment record at `location` from the queue for hole punching.
-    pub fn remove_freed(&mut self, location: RecordLocation) {
+    pub fn dequeue_hole_punch(&mut self, location: RecordLocation) {
         self.batch.delete(freed_key(location));
         self.freed.push((location, None));
     }
@@ -471,7 +471,7 @@ mod tests {
                 checksums: Box::new([]),
             };
             changes.put(id, &entry);
-            changes.add_freed(location, 0, id);
+            changes.queue_hole_punch(location, 0, id);
         }
         index.write(changes, false).unwrap();
         let mut seen = Vec::new();
@@ -481,6 +481,6 @@ mod tests {
             seen.extend(next);
         }
         assert_eq!(seen, ids);
-        assert_eq!(index.list_freed(RecordLocation { segment: 1, offset: 4 }, 100).unwrap().len(), 6);
+        assert_eq!(index.list_awaiting_hole_punch(RecordLocation { segment: 1, offset: 4 }, 100).unwrap().len(), 6);
     }
 }

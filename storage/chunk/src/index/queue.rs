@@ -56,7 +56,7 @@ impl<K: Ord + Copy, V: Copy> QueueCache<K, V> {
     }
 
     /// Returns up to `limit` items from `start` on. `scan` does the same from the database, for the uncached items.
-    pub(super) fn read(
+    pub(super) fn read_through(
         &self,
         start: Bound<K>,
         limit: usize,

@@ -38,7 +38,7 @@ proptest! {
             write(&mut stored, &cache, &before);
             let start = [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)][kind];
             let expected = page(&stored, start, limit);
-            let actual = cache.read(start, limit, |start, limit| {
+            let actual = cache.read_through(start, limit, |start, limit| {
                 let scanned = page(&stored, start, limit);
                 write(&mut stored, &cache, &during);
                 Ok(scanned)
@@ -56,9 +56,9 @@ fn set_queued(index: &ChunkIndex, numbers: std::ops::Range<u64>, is_queued: bool
         let id = ChunkId::from_content(GroupId(1), &number.to_le_bytes());
         let location = RecordLocation { segment: 1, offset: number.reverse_bits() };
         if is_queued {
-            changes.add_freed(location, 0, &id);
+            changes.queue_hole_punch(location, 0, &id);
         } else {
-            changes.remove_freed(location);
+            changes.dequeue_hole_punch(location);
         }
         Worklist::ALL.into_iter().for_each(|list| changes.set_work_item(list, &id, is_queued.then_some(number)));
     }
@@ -69,7 +69,7 @@ fn set_queued(index: &ChunkIndex, numbers: std::ops::Range<u64>, is_queued: bool
 fn count_skipped_tombstones(index: &ChunkIndex, len: usize) -> u64 {
     let mut counters = PerfContext::default();
     counters.reset();
-    assert_eq!(index.list_freed(RecordLocation::default(), 256).unwrap().len(), len);
+    assert_eq!(index.list_awaiting_hole_punch(RecordLocation::default(), 256).unwrap().len(), len);
     for list in Worklist::ALL {
         assert_eq!(index.list_work(list, None, 256).unwrap().len(), len);
     }

@@ -109,7 +109,7 @@ impl ChunkIndex {
         limit: usize,
     ) -> Result<Vec<WorklistItem>, ChunkError> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let items = self.worklist_caches[list as usize].read(start, limit, |start, limit| {
+        let items = self.worklist_caches[list as usize].read_through(start, limit, |start, limit| {
             let from = seek_key(&[WORK_PREFIX, list as u8], start.map(|id| work_key(list, &id)));
             self.scan_range(&from, vec![WORK_PREFIX, list as u8 + 1], limit, "worklist item", |key, value| {
                 Some((ChunkId::from_bytes(key.get(2..)?)?, u64_at(value, 0)?))

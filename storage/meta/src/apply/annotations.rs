@@ -15,7 +15,7 @@ use cairn_storage_base::types::{UserId, VersionId};
 use super::counter::subtract_or_zero;
 use super::ledger::{HeldContent, HoldChange};
 use super::objects::NewVersionFields;
-use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
@@ -28,8 +28,9 @@ impl CommandApplier<'_> {
         let SetAnnotation { bucket, key, version, while_current, name, content, bypass } = command;
         let object = ObjectRef::new(*bucket, key.as_str());
         self.require_live_bucket(*bucket)?;
-        let loaded =
-            self.load_version(object, *version)?.filter(|(db_key, _)| db_key.cf == MetaCf::Current || !while_current);
+        let loaded = self
+            .load_non_marker_version(object, *version)?
+            .filter(|(db_key, _)| db_key.cf == MetaCf::Current || !while_current);
         let (db_key, mut record) = loaded.ok_or(Rejection::SourceChanged)?;
         let mut set = AnnotationSet::from_attributes(&record.attributes).unwrap_or(self.new_annotation_set());
         let old: Option<VersionHead> = self.overlay.load(&self.keys.annotation(set.id, name))?;
@@ -47,7 +48,7 @@ impl CommandApplier<'_> {
                 // A set that has another holder is copied, and both count.
                 let is_saved = db_key.cf == MetaCf::Current && self.would_save_to_history(object)?;
                 let freed = self.bytes_freed_by(object, HeldContent::for_annotations(set), is_saved)?;
-                increase(&mut added, set.bytes.saturating_sub(freed));
+                add_saturating(&mut added, set.bytes.saturating_sub(freed));
             }
             self.check_quota_for_part(*bucket, added, old.as_ref().map_or(0, |old| old.size))?;
         }
@@ -59,7 +60,7 @@ impl CommandApplier<'_> {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release_body(&old.body)?;
             set.count = subtract_or_zero(set.count, 1);
-            decrease(&mut set.bytes, old.size);
+            subtract_saturating(&mut set.bytes, old.size);
         }
         if let Some(content) = content {
             self.add_annotation(&mut set, record.owner, name, content)?;
@@ -111,7 +112,7 @@ impl CommandApplier<'_> {
 
     /// Removes at most `remaining` annotations of deleted versions, and returns whether more remain. The delay before their
     /// manifests are garbage-collected starts now.
-    pub(super) fn collect_annotations(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+    pub(super) fn purge_dead_annotations(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
         let dead_sets = self.keys.all_dead_annotations();
         for (key, value) in self.overlay.scan(&dead_sets, *remaining as usize)? {
             let set: VersionId = stored::decode(&value, &key)?;
@@ -156,7 +157,7 @@ impl CommandApplier<'_> {
         let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null: true };
         self.overlay.put(self.keys.annotation(set.id, name), &record)?;
         set.count = set.count.saturating_add(1);
-        increase(&mut set.bytes, size);
+        add_saturating(&mut set.bytes, size);
         Ok(())
     }
 }

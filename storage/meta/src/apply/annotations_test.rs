@@ -31,7 +31,7 @@ fn annotation_command(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32
 
 fn set_annotation(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32>) -> Result<(), Rejection> {
     let command = annotation_command(rig, key, name, len);
-    rig.run(Command::SetAnnotation(command)).map(drop)
+    rig.apply_command(Command::SetAnnotation(command)).map(drop)
 }
 
 /// An object of one byte.
@@ -42,7 +42,7 @@ fn put_annotated(rig: &mut GroupRig, key: &str, annotations: &BTreeMap<String, u
     let object = new_content(rig, 1);
     let command =
         PutAnnotated { bucket: BUCKET, key, condition, owner: UserId::default(), object, read: None, annotations };
-    rig.run(Command::PutAnnotated(Box::new(command))).map(drop)
+    rig.apply_command(Command::PutAnnotated(Box::new(command))).map(drop)
 }
 
 fn list_annotations(rig: &GroupRig, key: &str) -> Option<BTreeMap<String, u32>> {
@@ -66,7 +66,7 @@ fn a_version_can_have_a_thousand_annotations_which_are_collected_in_steps() {
     rig.delete_object("a").unwrap();
     for (taken, more) in [(600, true), (400, false)] {
         assert_eq!(
-            rig.run(Command::CollectGarbage { limit: 600, grace_ms: 0 }),
+            rig.apply_command(Command::CollectGarbage { limit: 600, grace_ms: 0 }),
             Ok(CommandOutcome::Progress { taken, more })
         );
         check_invariants(&rig.store);
@@ -80,9 +80,9 @@ fn an_annotation_for_the_current_version_is_not_set_on_an_older_one() {
     rig.put_bytes("a", b"first");
     let mut late = annotation_command(&mut rig, "a", "n", Some(1));
     rig.put_bytes("a", b"second");
-    assert_eq!(rig.run(Command::SetAnnotation(late.clone())), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(Command::SetAnnotation(late.clone())), Err(Rejection::SourceChanged));
     late.while_current = false;
-    assert!(rig.run(Command::SetAnnotation(late)).is_ok());
+    assert!(rig.apply_command(Command::SetAnnotation(late)).is_ok());
     assert_eq!(list_annotations(&rig, "a"), Some(BTreeMap::new()));
     check_invariants(&rig.store);
 }
@@ -112,7 +112,7 @@ fn a_self_copy_does_not_lose_concurrently_added_annotations() {
     let copied = PutAnnotated { bucket, key, condition, owner, object, read: Some(None), annotations: Vec::new() };
     set_annotation(&mut rig, "a", "n", Some(1)).unwrap();
     for copy in [shared, Command::PutAnnotated(Box::new(copied))] {
-        assert_eq!(rig.run(copy), Err(Rejection::SourceChanged));
+        assert_eq!(rig.apply_command(copy), Err(Rejection::SourceChanged));
     }
 }
 
@@ -126,7 +126,7 @@ proptest! {
         const QUOTA: u32 = 100;
         let mut rig = GroupRig::with_bucket();
         let quota = Some(Quota { bytes: Some(QUOTA.into()), objects: None });
-        rig.run(Command::SetQuota { bucket: BUCKET, quota }).unwrap();
+        rig.apply_command(Command::SetQuota { bucket: BUCKET, quota }).unwrap();
         let mut model: [Option<BTreeMap<String, u32>>; 2] = [None, None];
         for (kind, at, name, len) in steps {
             let key = ["a", "b"][at];
@@ -149,14 +149,14 @@ proptest! {
                     let bucket = BUCKET;
                     let source_key = key.to_owned();
                     let key = other.to_owned();
-                    rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None })
+                    rig.apply_command(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None })
                         .map(drop)
                 }
                 (6, object) => {
                     *object = None;
                     rig.delete_object(key).map(drop)
                 }
-                (7, _) => rig.run(Command::CollectGarbage { limit: 2, grace_ms: 0 }).map(drop),
+                (7, _) => rig.apply_command(Command::CollectGarbage { limit: 2, grace_ms: 0 }).map(drop),
                 (_, object) => put_annotated(&mut rig, key, object.insert(model[1 - at].clone().unwrap_or_default())),
             };
             let fits = next.iter().flatten().map(|set| 1 + set.values().sum::<u32>()).sum::<u32>() <= QUOTA;

@@ -12,7 +12,7 @@ use cairn_storage_base::types::{ManifestId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
 use super::uploads::MAX_PARTS;
-use super::{ApplyResult, CommandApplier, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid};
 use crate::error::MetaError;
 use crate::manifest::ENTRIES_PER_PAGE;
 use crate::object_ref::ObjectRef;
@@ -56,7 +56,7 @@ impl CommandApplier<'_> {
             self.check_chunks_recently_touched(rechunked_body)?;
         }
         self.check_chunks_recently_touched(body)?;
-        require_valid(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
+        require_valid(!self.overlay.contains(&self.keys.manifest_header_key(manifest))?)?;
         let new_size = record.size.checked_add(size).ok_or(Rejection::Invalid)?;
         if self.load_parts_manifest(&record.body)?.and_then(|(_, header)| part_count(&header)).unwrap_or(1) >= MAX_PARTS
         {
@@ -106,7 +106,7 @@ impl CommandApplier<'_> {
                 manifest
             }
         };
-        increase(&mut self.state.statistics.object_bytes, size);
+        add_saturating(&mut self.state.statistics.object_bytes, size);
         // A new version id lets readers of the old version detect the change.
         (record.version, record.modified_ms) = (self.log_position, self.timestamp_ms);
         (record.size, record.etag, record.checksum) = (new_size, append.etag, append.checksum.cloned());
@@ -114,7 +114,7 @@ impl CommandApplier<'_> {
         record.attributes.clear_replication();
         self.overlay.put(db_key, &record)?;
         match extended_id {
-            Some(_) => self.adjust_usage(object, increase, UsageAmount::from_bytes(size))?,
+            Some(_) => self.adjust_usage(object, add_saturating, UsageAmount::from_bytes(size))?,
             None => self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?,
         }
         Ok(CommandOutcome::Version(Box::new(record)))
@@ -137,7 +137,7 @@ impl CommandApplier<'_> {
     /// Returns the manifest of a body that consists of parts.
     fn load_parts_manifest(&self, body: &StoredBody) -> Result<Option<(ManifestId, ManifestHeader)>, MetaError> {
         let StoredBody::Manifest(id) = body else { return Ok(None) };
-        Ok(Some((*id, self.load_manifest(*id)?)).filter(|(_, header)| part_count(header).is_some()))
+        Ok(Some((*id, self.load_manifest_header(*id)?)).filter(|(_, header)| part_count(header).is_some()))
     }
 
     /// Adds a part in place to a manifest that only one version references.
@@ -147,7 +147,7 @@ impl CommandApplier<'_> {
         mut header: ManifestHeader,
         part: PartEntry,
     ) -> Result<(), MetaError> {
-        let db_key = self.keys.manifest(id);
+        let db_key = self.keys.manifest_header_key(id);
         let corrupt = || MetaError::corrupt("manifest of parts", &db_key.bytes);
         let ManifestKind::Parts { count, index } = &mut header.kind else { return Err(corrupt()) };
         let (_, last) = index.last().ok_or_else(corrupt)?;
@@ -180,7 +180,7 @@ impl CommandApplier<'_> {
         }
         for entry in &entries {
             // Parts are never inline, so the `inline_id` argument is unused.
-            self.share_body(&entry.body, id)?;
+            self.reference_or_copy_body(&entry.body, id)?;
         }
         Ok(entries)
     }

@@ -9,7 +9,7 @@ use crate::testing::{BUCKET, GroupRig, chunk_hash, chunked_body, etag, put_part_
 /// Appends to the current version.
 fn append(rig: &mut GroupRig, key: &str, lens: &[u32]) -> Result<CommandOutcome, Rejection> {
     let command = append_command(rig, key, lens);
-    rig.run(command)
+    rig.apply_command(command)
 }
 
 fn append_command(rig: &mut GroupRig, key: &str, lens: &[u32]) -> Command {
@@ -54,7 +54,7 @@ fn an_object_of_any_kind_grows_by_parts_and_leaves_nothing_behind() {
     let mut rig = GroupRig::with_bucket();
     rig.put_object("empty", NewBody::Empty, 0).unwrap();
     rig.put_bytes("short", b"12345");
-    let long = rig.put_chunks("long", &[10, 10]);
+    let long = rig.put_chunked_object("long", &[10, 10]);
     let upload = rig.start_upload("parts");
     let part_refs = vec![rig.upload_part("parts", upload, 3, &[7]), rig.upload_part("parts", upload, 9, &[8])];
     rig.complete_upload("parts", upload, part_refs, 15).unwrap();
@@ -88,34 +88,34 @@ fn an_object_of_any_kind_grows_by_parts_and_leaves_nothing_behind() {
 #[test]
 fn only_one_of_two_concurrent_appends_succeeds() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[10]);
+    rig.put_chunked_object("k", &[10]);
     let one = append_command(&mut rig, "k", &[1]);
     let other = append_command(&mut rig, "k", &[2]);
-    let one = rig.envelope(one);
+    let one = rig.next_envelope(one);
     assert!(rig.apply(vec![one.clone()]).remove(0).is_ok());
-    assert_eq!(rig.run(other), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(other), Err(Rejection::SourceChanged));
     assert!(rig.apply(vec![one]).remove(0).is_ok(), "a retry returns the same result");
     assert_eq!(object_size(&rig, "k"), 11, "a retry appends nothing");
     rig.delete_object("k").unwrap();
-    rig.put_chunks("k", &[11]);
+    rig.put_chunked_object("k", &[11]);
     let mut late = append_command(&mut rig, "k", &[1]);
     rig.delete_object("k").unwrap();
-    assert_eq!(rig.run(late.clone()), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(late.clone()), Err(Rejection::SourceChanged));
     if let Command::AppendObject { condition, .. } = &mut late {
         *condition = WriteCondition::ETag(etag(11));
     }
-    assert_eq!(rig.run(late), Err(Rejection::NoSuchKey));
+    assert_eq!(rig.apply_command(late), Err(Rejection::NoSuchKey));
     check_invariants(&rig.store);
 }
 
 #[test]
 fn a_copy_does_not_grow_with_its_source() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[10]);
+    rig.put_chunked_object("k", &[10]);
     append(&mut rig, "k", &[1]).unwrap();
     let (record, _) = rig.read_object("k", ByteSelection::Nothing, 0).unwrap();
     let copy = crate::testing::copy_object_command(("k", record.version), "copy", record.owner, rig.next_manifest_id());
-    rig.run(copy).unwrap();
+    rig.apply_command(copy).unwrap();
     append(&mut rig, "k", &[2]).unwrap();
     append(&mut rig, "k", &[3]).unwrap();
     append(&mut rig, "copy", &[7]).unwrap();
@@ -132,7 +132,7 @@ fn a_copy_does_not_grow_with_its_source() {
 #[test]
 fn parts_are_found_however_many_were_appended() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[1]);
+    rig.put_chunked_object("k", &[1]);
     for _ in 1..600 {
         append(&mut rig, "k", &[1]).unwrap();
     }
@@ -154,7 +154,7 @@ fn an_object_has_ten_thousand_parts_at_most() {
     let upload = rig.start_upload("k");
     let part_refs: Vec<_> = (1..10_000).map(|number| CompletedPartRef { number, id: rig.next_manifest_id() }).collect();
     let put = part_refs.iter().map(|part| put_part_command("k", upload, part.number, part.id, &[]));
-    let envelopes = put.map(|command| rig.envelope(command)).collect();
+    let envelopes = put.map(|command| rig.next_envelope(command)).collect();
     assert!(rig.apply(envelopes).iter().all(Result::is_ok));
     rig.complete_upload("k", upload, part_refs, 0).unwrap();
     append(&mut rig, "k", &[1]).unwrap();
@@ -170,7 +170,7 @@ fn invalid_appends_are_rejected() {
     let Command::AppendObject { moved, body, .. } = &mut command else { panic!() };
     let valid_moved = moved.take();
     let original_body = body.clone();
-    assert_eq!(rig.run(command.clone()), Err(Rejection::Invalid), "its bytes would be lost");
+    assert_eq!(rig.apply_command(command.clone()), Err(Rejection::Invalid), "its bytes would be lost");
     let command_with = |new_moved, new_body| {
         let mut command = command.clone();
         let Command::AppendObject { moved, body, part_checksum, checksum, .. } = &mut command else { panic!() };
@@ -184,10 +184,10 @@ fn invalid_appends_are_rejected() {
         command_with(valid_moved.clone(), inline.clone()),
         command_with(inline, original_body.clone()),
     ] {
-        assert_eq!(rig.run(command), Err(Rejection::Invalid));
+        assert_eq!(rig.apply_command(command), Err(Rejection::Invalid));
     }
     let quota = Quota { bytes: Some(6), objects: Some(1) };
-    rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
+    rig.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
     assert_eq!(append(&mut rig, "short", &[2]), Err(Rejection::QuotaExceeded));
     append(&mut rig, "short", &[1]).unwrap();
     check_invariants(&rig.store);

@@ -199,22 +199,22 @@ impl CommandApplier<'_> {
             return Ok(());
         }
         // Every object belongs to a bucket, and a deleted bucket leaves a tombstone.
-        let records = self.overlay.scan(&self.keys.whole_family(MetaCf::General), MAX_UNUSED_RECORDS)?;
+        let records = self.overlay.scan(&self.keys.whole_family_range(MetaCf::General), MAX_UNUSED_RECORDS)?;
         let is_content = |key: &[u8]| belongs_in_backup(MetaCf::General, key.get(KEY_PREFIX_LEN..).unwrap_or_default());
         if records.len() == MAX_UNUSED_RECORDS
             || records.iter().any(|(key, _)| is_content(key))
-            || self.overlay.contains(&self.keys.load_progress())?
+            || self.overlay.contains(&self.keys.load_progress_key())?
         {
             return Err(Rejection::InUse.into());
         }
-        self.overlay.put(self.keys.load_progress(), &LoadProgress::default())?;
+        self.overlay.put(self.keys.load_progress_key(), &LoadProgress::default())?;
         self.restore_state.is_loading = true;
         Ok(())
     }
 
     /// Returns the progress of the load; `Rejection::InUse` if none was begun.
     fn current_load_progress(&self) -> ApplyResult<LoadProgress> {
-        Ok(self.overlay.load(&self.keys.load_progress())?.ok_or(Rejection::InUse)?)
+        Ok(self.overlay.load(&self.keys.load_progress_key())?.ok_or(Rejection::InUse)?)
     }
 
     fn load_frame(&mut self, bytes: &Bytes) -> ApplyResult<()> {
@@ -227,7 +227,7 @@ impl CommandApplier<'_> {
         if frame.after.frames < progress.chain.frames {
             // A repeat. Of the earlier frames, only the last can be compared.
             let mut repeated = frame.after;
-            repeated.push(bytes);
+            repeated.advance_past_frame(bytes);
             let differs = repeated.frames == progress.chain.frames && repeated != progress.chain;
             return if differs { Err(Rejection::PreconditionFailed.into()) } else { Ok(()) };
         }
@@ -241,8 +241,8 @@ impl CommandApplier<'_> {
                 progress.end = Some(end);
             }
         }
-        progress.chain.push(bytes);
-        Ok(self.overlay.put(self.keys.load_progress(), &progress)?)
+        progress.chain.advance_past_frame(bytes);
+        Ok(self.overlay.put(self.keys.load_progress_key(), &progress)?)
     }
 
     fn load_records(&mut self, records: Vec<BackupRecord>) -> ApplyResult<()> {
@@ -288,9 +288,10 @@ impl CommandApplier<'_> {
         }
         self.restore_state.is_loading = false;
         self.add_missing_ledgers()?;
-        Ok(self
-            .overlay
-            .put(self.keys.load_progress(), &LoadProgress { chain: progress.chain, end: None, is_finished: true })?)
+        Ok(self.overlay.put(
+            self.keys.load_progress_key(),
+            &LoadProgress { chain: progress.chain, end: None, is_finished: true },
+        )?)
     }
 
     pub(super) fn set_modified_time(

@@ -5,11 +5,11 @@ use cairn_storage_api::meta::record::{ChunkEntry, StoredBody};
 use cairn_storage_base::types::{DiskId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, MAX_INLINE_LEN, ManifestId, UnixMillis};
 
 use super::repair::CopyEvidence;
-use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::manifest;
 use crate::overlay::StateReader;
-use crate::stored::pending::PendingWrite;
+use crate::stored::pending::StoredPendingWrite;
 use crate::stored::{ChunkPage, InlineBody, ManifestHeader, ManifestKind, PresenceFlag};
 
 /// The maximum number of disks in the `acknowledged` and `homes` bit masks of `NewBody::Chunks`.
@@ -33,7 +33,7 @@ impl CommandApplier<'_> {
                 require_valid(disks.len() <= MAX_DISKS_PER_BODY)?;
                 let invalid_bits = if disks.len() == MAX_DISKS_PER_BODY { 0 } else { u32::MAX << disks.len() };
                 require_valid(acknowledged.iter().chain(homes).all(|bits| bits & invalid_bits == 0))?;
-                require_valid(!self.overlay.contains(&self.keys.manifest(*id))?)?;
+                require_valid(!self.overlay.contains(&self.keys.manifest_header_key(*id))?)?;
             }
         }
         Ok(())
@@ -45,7 +45,7 @@ impl CommandApplier<'_> {
         if *oldest_touch_age_ms > self.state.effective_grace_ms() / 2 {
             return Err(Rejection::TouchTooOld.into());
         }
-        if !self.load_rounds()?.accepts_commit_from(*round) {
+        if !self.load_garbage_rounds()?.accepts_commit_from(*round) {
             return Err(Rejection::TouchTooOld.into());
         }
         Ok(())
@@ -61,7 +61,7 @@ impl CommandApplier<'_> {
             }
             NewBody::Chunks { id, chunks, .. } => {
                 self.write_chunk_list(*id, chunks)?;
-                self.write_manifest(*id, &ManifestHeader::new(size, ManifestKind::Chunks))?;
+                self.write_new_manifest_header(*id, &ManifestHeader::new(size, ManifestKind::Chunks))?;
                 self.queue_missing_pieces(body)?;
                 self.stop_awaiting_written_chunks(body);
                 Ok(StoredBody::Manifest(*id))
@@ -75,7 +75,7 @@ impl CommandApplier<'_> {
         if *is_pending && let ([chunk], [acknowledged]) = (&chunks[..], &acknowledged[..]) {
             return self.add_pending_write(
                 *id,
-                &PendingWrite { hash: chunk.hash, known: disks_in_mask(disks, *acknowledged) },
+                &StoredPendingWrite { hash: chunk.hash, known: disks_in_mask(disks, *acknowledged) },
             );
         }
         for ((chunk, acknowledged), homes) in chunks.iter().zip(acknowledged).zip(homes) {
@@ -98,13 +98,21 @@ impl CommandApplier<'_> {
 
     /// Writes the header of a new manifest. `header` already counts the reference from the version or part that uses
     /// it.
-    pub(super) fn write_manifest(&mut self, id: ManifestId, header: &ManifestHeader) -> Result<(), MetaError> {
-        increase(&mut self.state.statistics.manifests, 1);
-        self.overlay.put(self.keys.manifest(id), header)
+    pub(super) fn write_new_manifest_header(
+        &mut self,
+        id: ManifestId,
+        header: &ManifestHeader,
+    ) -> Result<(), MetaError> {
+        add_saturating(&mut self.state.statistics.manifests, 1);
+        self.overlay.put(self.keys.manifest_header_key(id), header)
     }
 
     /// Adds a reference to `body`. An inline body is instead copied to `inline_id`, which must be unused.
-    pub(super) fn share_body(&mut self, body: &StoredBody, inline_id: ManifestId) -> Result<StoredBody, MetaError> {
+    pub(super) fn reference_or_copy_body(
+        &mut self,
+        body: &StoredBody,
+        inline_id: ManifestId,
+    ) -> Result<StoredBody, MetaError> {
         match body {
             StoredBody::Empty | StoredBody::DeleteMarker => Ok(body.clone()),
             StoredBody::Inline(id) => {
@@ -115,9 +123,9 @@ impl CommandApplier<'_> {
                 Ok(StoredBody::Inline(inline_id))
             }
             StoredBody::Manifest(id) => {
-                let mut header = self.load_manifest(*id)?;
+                let mut header = self.load_manifest_header(*id)?;
                 header.holders = header.holders.saturating_add(1);
-                self.overlay.put(self.keys.manifest(*id), &header)?;
+                self.overlay.put(self.keys.manifest_header_key(*id), &header)?;
                 Ok(StoredBody::Manifest(*id))
             }
         }
@@ -139,28 +147,28 @@ impl CommandApplier<'_> {
 
     /// Releases one reference to a manifest. After the last one the manifest is queued as garbage, dated `since_ms`.
     pub(super) fn release_manifest(&mut self, id: ManifestId, since_ms: UnixMillis) -> Result<(), MetaError> {
-        let mut header = self.load_manifest(id)?;
+        let mut header = self.load_manifest_header(id)?;
         header.holders = header
             .holders
             .checked_sub(1)
-            .ok_or_else(|| MetaError::corrupt("manifest reference count", &self.keys.manifest(id).bytes))?;
+            .ok_or_else(|| MetaError::corrupt("manifest reference count", &self.keys.manifest_header_key(id).bytes))?;
         if header.holders == 0 {
-            increase(&mut self.state.statistics.garbage_manifests, 1);
+            add_saturating(&mut self.state.statistics.garbage_manifests, 1);
             self.overlay.put(self.keys.garbage_entry(since_ms, id), &PresenceFlag)?;
         }
-        self.overlay.put(self.keys.manifest(id), &header)
+        self.overlay.put(self.keys.manifest_header_key(id), &header)
     }
 
     /// Loads the header of a manifest that must exist.
-    pub(super) fn load_manifest(&self, id: ManifestId) -> Result<ManifestHeader, MetaError> {
-        let key = self.keys.manifest(id);
+    pub(super) fn load_manifest_header(&self, id: ManifestId) -> Result<ManifestHeader, MetaError> {
+        let key = self.keys.manifest_header_key(id);
         self.overlay.load(&key)?.ok_or_else(|| MetaError::corrupt("reference to a manifest", &key.bytes))
     }
 
     /// Subtracts a garbage-collected manifest from the statistics.
     pub(super) fn count_manifest_removed(&mut self) {
-        decrease(&mut self.state.statistics.manifests, 1);
-        decrease(&mut self.state.statistics.garbage_manifests, 1);
+        subtract_saturating(&mut self.state.statistics.manifests, 1);
+        subtract_saturating(&mut self.state.statistics.garbage_manifests, 1);
     }
 }
 

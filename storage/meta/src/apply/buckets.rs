@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::BucketId;
 
-use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
@@ -36,9 +36,9 @@ impl CommandApplier<'_> {
             &StoredBucket::Present { record: record.clone(), epoch: 0, versioning: Versioning::default() },
         )?;
         if self.load_owner_quota_share(bucket.id)?.is_some() {
-            self.put_usage(bucket.id, Some(&BucketUsage::default()))?;
+            self.put_usage_and_adjust_share(bucket.id, Some(&BucketUsage::default()))?;
         }
-        increase(&mut self.state.statistics.buckets, 1);
+        add_saturating(&mut self.state.statistics.buckets, 1);
         Ok(CommandOutcome::Bucket(record))
     }
 
@@ -93,15 +93,15 @@ impl CommandApplier<'_> {
             self.queue_bucket_purge(bucket)?;
         }
         self.overlay.delete(self.keys.lifecycle_bookmark(bucket));
-        decrease(&mut self.state.statistics.buckets, 1);
+        subtract_saturating(&mut self.state.statistics.buckets, 1);
         Ok(CommandOutcome::Bucket(record))
     }
 
     /// Hands a deleted bucket to garbage collection.
     pub(super) fn queue_bucket_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
         self.overlay.put(self.keys.bucket_to_purge(bucket), &PresenceFlag)?;
-        self.put_usage(bucket, None)?;
-        self.end_history(bucket)
+        self.put_usage_and_adjust_share(bucket, None)?;
+        self.end_schedules_and_window(bucket)
     }
 
     /// Applies `Command::PurgeBucket`: removes up to `limit` records of a deleted bucket. A deleted bucket has

@@ -11,19 +11,19 @@ use crate::testing::{
 };
 
 fn begin_deletion(rig: &mut GroupRig) -> Result<CommandOutcome, Rejection> {
-    rig.run(Command::SealBucket { bucket: BUCKET })
+    rig.apply_command(Command::SealBucket { bucket: BUCKET })
 }
 
 fn purge(rig: &mut GroupRig, limit: u32) -> Result<CommandOutcome, Rejection> {
-    rig.run(Command::PurgeBucket { bucket: BUCKET, limit })
+    rig.apply_command(Command::PurgeBucket { bucket: BUCKET, limit })
 }
 
 #[test]
 fn creating_a_bucket_twice_returns_the_same_result() {
     let mut rig = GroupRig::new();
-    let first = rig.run(create_bucket_command(BUCKET)).unwrap();
+    let first = rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     rig.now += 1000;
-    assert_eq!(rig.run(create_bucket_command(BUCKET)), Ok(first.clone()));
+    assert_eq!(rig.apply_command(create_bucket_command(BUCKET)), Ok(first.clone()));
     let CommandOutcome::Bucket(record) = first else { panic!() };
     assert_eq!(record.created_ms, rig.now - 1000);
     assert_eq!(rig.query(Query::Bucket { bucket: BUCKET }), QueryResponse::Bucket(Some((record, 0))));
@@ -39,7 +39,7 @@ fn only_an_empty_bucket_can_be_deleted_and_open_uploads_do_not_matter() {
     // Emptied in the same entry.
     let commands =
         [delete_objects_command(&["k"]), Command::SealBucket { bucket: BUCKET }, put_command("k", NewBody::Empty, 0)];
-    let envelopes = commands.map(|command| rig.envelope(command)).to_vec();
+    let envelopes = commands.map(|command| rig.next_envelope(command)).to_vec();
     let results = rig.apply(envelopes);
     assert!(matches!(&results[1], Ok(CommandOutcome::Bucket(record)) if record.sealed));
     assert_eq!(results[2], Err(Rejection::UnknownBucket));
@@ -50,7 +50,7 @@ fn only_an_empty_bucket_can_be_deleted_and_open_uploads_do_not_matter() {
 fn a_bucket_written_to_in_the_same_entry_is_not_empty() {
     let mut rig = GroupRig::with_bucket();
     let commands = [put_command("k", NewBody::Empty, 0), Command::SealBucket { bucket: BUCKET }];
-    let envelopes = commands.map(|command| rig.envelope(command)).to_vec();
+    let envelopes = commands.map(|command| rig.next_envelope(command)).to_vec();
     assert_eq!(rig.apply(envelopes)[1], Err(Rejection::BucketNotEmpty));
 }
 
@@ -72,7 +72,7 @@ fn a_deleted_bucket_is_unknown_to_every_command_and_query() {
         setting_command(BucketSetting::Policy, None),
     ];
     for command in commands {
-        assert_eq!(rig.run(command), Err(Rejection::UnknownBucket));
+        assert_eq!(rig.apply_command(command), Err(Rejection::UnknownBucket));
     }
     assert_eq!(rig.query(Query::Bucket { bucket: BUCKET }), QueryResponse::Bucket(None));
     let none = QueryResponse::BucketSettings { settings: None, values: Vec::new() };
@@ -109,7 +109,7 @@ fn a_purge_runs_in_bounded_steps_and_removes_everything() {
     let part = rig.upload_part("c", upload, 1, &[5]);
     rig.complete_upload("c", upload, vec![part], 5).unwrap();
     rig.delete_object("c").unwrap();
-    rig.run(Command::SetLevel { level: cairn_storage_base::types::ClusterLevel::V4 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: cairn_storage_base::types::ClusterLevel::V4 }).unwrap();
     // The state machine parses replication rules, whose own tests purge them.
     for setting in BucketSetting::ALL.into_iter().filter(|setting| *setting != BucketSetting::Replication) {
         rig.set_setting(setting, Some(b"Enabled")).unwrap();
@@ -131,7 +131,11 @@ fn a_purge_runs_in_bounded_steps_and_removes_everything() {
     assert_eq!(total, 20 + 2 + 1 + settings + 1, "parts, uploads, a completed upload, settings, the bucket");
     assert_eq!(rig.query(Query::SealedBuckets), QueryResponse::SealedBuckets(Vec::new()));
     assert_eq!(purge(&mut rig, 4), Err(Rejection::UnknownBucket));
-    assert_eq!(rig.run(create_bucket_command(BUCKET)), Err(Rejection::UnknownBucket), "an id is never used again");
+    assert_eq!(
+        rig.apply_command(create_bucket_command(BUCKET)),
+        Err(Rejection::UnknownBucket),
+        "an id is never used again"
+    );
     assert_eq!(rig.statistics().open_uploads, 0);
     rig.collect_all_garbage(5, 0);
     assert_eq!(check_invariants(&rig.store), 0);

@@ -41,8 +41,8 @@ impl CommandApplier<'_> {
             self.queue_missing_pieces(written)?;
             self.stop_awaiting_written_chunks(written);
         }
-        let header = ManifestHeader { digests: Some(*digests), ..self.load_manifest(*id)? };
-        self.overlay.put(self.keys.manifest(*id), &header)?;
+        let header = ManifestHeader { digests: Some(*digests), ..self.load_manifest_header(*id)? };
+        self.overlay.put(self.keys.manifest_header_key(*id), &header)?;
         Ok(outcome)
     }
 
@@ -52,7 +52,7 @@ impl CommandApplier<'_> {
         source: &SharedChunks,
         encrypting_bucket: Option<BucketId>,
     ) -> ApplyResult<Vec<ChunkEntry>> {
-        let source_match = self.load_version(ObjectRef::new(source.bucket, &source.key), source.version)?;
+        let source_match = self.load_non_marker_version(ObjectRef::new(source.bucket, &source.key), source.version)?;
         let source_match = source_match.filter(|(_, record)| record.body == StoredBody::Manifest(source.manifest));
         let (_, record) = source_match.ok_or(Rejection::SourceChanged)?;
         // Encrypted chunks never leave their bucket.
@@ -80,7 +80,7 @@ impl CommandApplier<'_> {
     fn body_from_checked_chunks(&self, id: ManifestId, chunks: Vec<ChunkEntry>) -> ApplyResult<NewBody> {
         let acknowledged = vec![0; chunks.len()];
         let homes = vec![0; chunks.len()];
-        let round = self.load_rounds()?.current;
+        let round = self.load_garbage_rounds()?.current;
         Ok(NewBody::Chunks {
             id,
             chunks,

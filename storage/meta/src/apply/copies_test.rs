@@ -15,12 +15,12 @@ const DIGESTS: PartDigests = PartDigests { md5: [5; 16], crc64: Some([6; 8]) };
 /// Returns a group with a multipart object "from", whose parts have chunks of these lengths.
 fn group_with_source(parts: &[&[u32]]) -> GroupRig {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     let upload = rig.start_upload("from");
     let part_refs = (1..).zip(parts).map(|(number, lens)| rig.upload_part("from", upload, number, lens)).collect();
     let manifest = rig.next_manifest_id();
     let size = parts.concat().into_iter().map(u64::from).sum();
-    rig.run(complete_upload_command("from", upload, part_refs, manifest, size)).unwrap();
+    rig.apply_command(complete_upload_command("from", upload, part_refs, manifest, size)).unwrap();
     rig
 }
 
@@ -82,7 +82,7 @@ fn a_copy_keeps_its_chunks_after_the_source_is_collected() {
     );
     let spans = rig.read_spans("from", ByteSelection::All, 1000);
     let command = copy_command(&mut rig, 0..1200);
-    rig.run(Command::CopyChunks(command)).unwrap();
+    rig.apply_command(Command::CopyChunks(command)).unwrap();
     rig.delete_object("from").unwrap();
     rig.collect_all_garbage(1000, 0);
     assert_eq!(rig.read_spans("to", ByteSelection::Part(1), 1000), spans);
@@ -98,10 +98,10 @@ fn a_copy_of_a_replaced_or_deleted_version_is_rejected() {
     let mut rig = group_with_source(&[&[5], &[7]]);
     let commands =
         [Command::CopyChunks(copy_command(&mut rig, 0..12)), Command::StorePart(store_part_command(&mut rig, 0..5))];
-    rig.put_chunks("from", &[5, 7]);
+    rig.put_chunked_object("from", &[5, 7]);
     for _ in 0..2 {
         for command in commands.clone() {
-            assert_eq!(rig.run(command), Err(Rejection::SourceChanged));
+            assert_eq!(rig.apply_command(command), Err(Rejection::SourceChanged));
         }
         rig.delete_object("from").unwrap();
     }
@@ -117,7 +117,7 @@ fn only_whole_chunks_that_fit_one_manifest_are_shared() {
     assert_eq!(query_shareable(&rig, "from", 1..u64::MAX).unwrap().range, 5..max_chunks + 5);
     for range in [0..4, 1..6, 5..5, 0..max_chunks + 5, max_chunks..max_chunks + 6] {
         let command = copy_command(&mut rig, range);
-        assert_eq!(rig.run(Command::CopyChunks(command)), Err(Rejection::Invalid));
+        assert_eq!(rig.apply_command(Command::CopyChunks(command)), Err(Rejection::Invalid));
     }
 }
 
@@ -130,7 +130,10 @@ fn the_written_chunks_of_a_part_are_fenced_and_repaired() {
             let body = if is_head { &mut command.head } else { &mut command.tail };
             let NewBody::Chunks { oldest_touch_age_ms, round, acknowledged, .. } = body else { panic!("{body:?}") };
             (*oldest_touch_age_ms, *round, acknowledged[0]) = (age_ms, claimed_round, 0);
-            assert_eq!(rig.run(Command::StorePart(command)).err(), (!is_accepted).then_some(Rejection::TouchTooOld));
+            assert_eq!(
+                rig.apply_command(Command::StorePart(command)).err(),
+                (!is_accepted).then_some(Rejection::TouchTooOld)
+            );
         }
     }
     assert_eq!(rig.statistics().queued_repairs, 2);
@@ -142,8 +145,8 @@ fn a_completed_part_keeps_its_digests() {
     assert_eq!(query_shareable(&rig, "from", 0..11).unwrap().part, None);
     let command = store_part_command(&mut rig, 5..18);
     let manifest = rig.next_manifest_id();
-    rig.run(Command::StorePart(command.clone())).unwrap();
-    rig.run(complete_upload_command(
+    rig.apply_command(Command::StorePart(command.clone())).unwrap();
+    rig.apply_command(complete_upload_command(
         "to",
         command.upload,
         vec![CompletedPartRef { number: 1, id: command.id }],
@@ -166,28 +169,29 @@ fn encrypted_chunks_stay_encrypted_and_in_their_bucket() {
     let other = BucketId(8);
     let label = VersionLabel::Encryption;
     let value = Some(Bytes::from_static(b"key"));
-    rig.run(create_bucket_command(other)).unwrap();
+    rig.apply_command(create_bucket_command(other)).unwrap();
     let SharedChunks { bucket, key, version, .. } = shared_range(&rig, "from", 0..5);
-    rig.run(Command::SetLabel { bucket, key, version, label, expected: None, value: value.clone() }).unwrap();
+    rig.apply_command(Command::SetLabel { bucket, key, version, label, expected: None, value: value.clone() }).unwrap();
     for (bucket, value, is_accepted) in [(BUCKET, None, false), (other, value.clone(), false), (BUCKET, value, true)] {
         let mut command = copy_command(&mut rig, 0..5);
         command.put.bucket = bucket;
         command.put.object.attributes.set_label(label, value);
-        assert_eq!(rig.run(Command::CopyChunks(command)).err(), (!is_accepted).then_some(Rejection::Invalid));
+        assert_eq!(rig.apply_command(Command::CopyChunks(command)).err(), (!is_accepted).then_some(Rejection::Invalid));
     }
     let command = store_part_command(&mut rig, 0..5);
-    assert_eq!(rig.run(Command::StorePart(command)), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(Command::StorePart(command)), Err(Rejection::Invalid));
 }
 
 #[test]
 fn shared_chunks_count_toward_a_quota() {
     let mut rig = group_with_source(&[&[5], &[7]]);
-    rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { objects: None, bytes: Some(23) }) }).unwrap();
+    rig.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { objects: None, bytes: Some(23) }) })
+        .unwrap();
     let mut command = copy_command(&mut rig, 0..12);
     for refused in [Command::CopyChunks(command.clone()), Command::StorePart(store_part_command(&mut rig, 0..12))] {
-        assert_eq!(rig.run(refused), Err(Rejection::QuotaExceeded));
+        assert_eq!(rig.apply_command(refused), Err(Rejection::QuotaExceeded));
     }
     command.put.key = "from".to_owned();
-    rig.run(Command::CopyChunks(command)).unwrap();
+    rig.apply_command(Command::CopyChunks(command)).unwrap();
     check_invariants(&rig.store);
 }

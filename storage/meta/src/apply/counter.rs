@@ -17,11 +17,11 @@ pub(super) fn subtract_or_zero<T: Copy + Ord + std::ops::Sub<Output = T>>(count:
 }
 
 #[track_caller]
-pub(super) fn decrease(count: &mut u64, amount: u64) {
+pub(super) fn subtract_saturating(count: &mut u64, amount: u64) {
     *count = subtract_or_zero(*count, amount);
 }
 
-pub(super) fn increase(count: &mut u64, amount: u64) {
+pub(super) fn add_saturating(count: &mut u64, amount: u64) {
     *count = count.saturating_add(amount);
 }
 
@@ -46,7 +46,7 @@ mod tests {
     fn an_underflow_saturates_and_is_logged_once() {
         let mut count = 5;
         for (amount, left, reports) in [(5, 0, 0), (1, 0, 1), (1, 0, 1)] {
-            decrease(&mut count, amount);
+            subtract_saturating(&mut count, amount);
             assert_eq!((count, LOGGED_UNDERFLOWS.lock().len()), (left, reports));
         }
     }

@@ -16,7 +16,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{BucketId, ClusterLevel, VersionId};
 
-use super::{ApplyResult, CommandApplier, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
@@ -204,11 +204,11 @@ impl CommandApplier<'_> {
                         _,
                     ) => return Ok(None),
                 };
-                let loaded = self.load_version(ObjectRef::new(*bucket, key), *version)?;
+                let loaded = self.load_non_marker_version(ObjectRef::new(*bucket, key), *version)?;
                 loaded.map(|(_, record)| (*bucket, vec![ObjectChange::from_record(key, kind, &record)]))
             }
             (Command::SetLock { bucket, key, version, change: LockChange::Retention(_), .. }, _) => {
-                let loaded = self.load_version(ObjectRef::new(*bucket, key), *version)?;
+                let loaded = self.load_non_marker_version(ObjectRef::new(*bucket, key), *version)?;
                 loaded.map(|(_, record)| {
                     (*bucket, vec![ObjectChange::from_record(key, EventKind::PutRetention, &record)])
                 })
@@ -232,7 +232,7 @@ impl CommandApplier<'_> {
         for (CopyKey { key, .. }, result) in keys.iter().zip(results) {
             changes.extend(match result {
                 Ok(KeyCopyOutcome::Written { version, .. }) => {
-                    let written = self.load_version(ObjectRef::new(bucket, key), *version)?;
+                    let written = self.load_non_marker_version(ObjectRef::new(bucket, key), *version)?;
                     written.map(|(_, record)| ObjectChange::from_record(key, EventKind::Copy, &record))
                 }
                 Ok(KeyCopyOutcome::Deleted(deletion)) => change_for_delete(key, *deletion, EventOrigin::Request),
@@ -246,14 +246,14 @@ impl CommandApplier<'_> {
         let db_key = self.keys.event_queue(target);
         let mut queue: EventQueue = self.overlay.load(&db_key)?.unwrap_or_default();
         self.overlay.put(self.keys.event(target, queue.next), event)?;
-        increase(&mut queue.next, 1);
+        add_saturating(&mut queue.next, 1);
         let mut dropped = 0;
         while queue.waiting_count() > MAX_QUEUED_EVENTS
             || dropped < MAX_EXPIRED_PER_EVENT && self.is_event_expired(target, queue.first)?
         {
             self.overlay.delete(self.keys.event(target, queue.first));
-            increase(&mut queue.first, 1);
-            increase(&mut queue.lost, 1);
+            add_saturating(&mut queue.first, 1);
+            add_saturating(&mut queue.lost, 1);
             dropped += 1;
         }
         self.overlay.put(db_key, &queue)
@@ -280,7 +280,7 @@ impl CommandApplier<'_> {
         require_valid(delivered.saturating_sub(queue.first) <= MAX_REMOVED_PER_COMMAND)?;
         while queue.first < delivered {
             self.overlay.delete(self.keys.event(target, queue.first));
-            increase(&mut queue.first, 1);
+            add_saturating(&mut queue.first, 1);
         }
         self.overlay.put(db_key, &queue)?;
         Ok(CommandOutcome::Done)
@@ -301,11 +301,11 @@ impl CommandApplier<'_> {
             let key = self.keys.event(target, queue.first);
             match self.overlay.load::<BucketEvent>(&key)? {
                 Some(event) if !to_remove.remove(&event.id()) => remaining.push(event),
-                Some(event) if refused.contains(&event.id()) => increase(&mut queue.lost, 1),
+                Some(event) if refused.contains(&event.id()) => add_saturating(&mut queue.lost, 1),
                 _ => {}
             }
             self.overlay.delete(key);
-            increase(&mut queue.first, 1);
+            add_saturating(&mut queue.first, 1);
         }
         // An event's number never decreases, so a delayed `ServeEvents` cannot remove an undelivered event.
         for event in remaining.iter().rev() {

@@ -20,7 +20,7 @@ fn group_with_rules() -> GroupRig {
 /// Runs the command with an author.
 fn authored_envelope(rig: &mut GroupRig, origin: EventOrigin, command: Command) -> CommandEnvelope {
     let author = EventAuthor { way: origin, user: "anna".to_owned(), ..EventAuthor::default() };
-    CommandEnvelope { author: Some(Box::new(author)), ..rig.envelope(command) }
+    CommandEnvelope { author: Some(Box::new(author)), ..rig.next_envelope(command) }
 }
 
 fn run_with_author(rig: &mut GroupRig, origin: EventOrigin, command: Command) -> Result<CommandOutcome, Rejection> {
@@ -57,7 +57,7 @@ fn put_empty_command(key: &str) -> Command {
 #[test]
 fn an_event_is_written_once_and_atomically_with_its_change() {
     let mut rig = group_with_rules();
-    rig.run(put_empty_command("by nobody")).unwrap();
+    rig.apply_command(put_empty_command("by nobody")).unwrap();
     assert_eq!(emitted_events(&rig, "t"), []);
 
     let envelope = authored_envelope(&mut rig, EventOrigin::Request, put_empty_command("k"));
@@ -148,7 +148,7 @@ fn one_process_at_a_time_delivers_and_removes_events() {
         run_with_author(&mut rig, EventOrigin::Request, put_empty_command(key)).unwrap();
     }
     let serve = |rig: &mut GroupRig, server, delivered| {
-        rig.run(Command::ServeEvents { target: "t".to_owned(), server, delivered })
+        rig.apply_command(Command::ServeEvents { target: "t".to_owned(), server, delivered })
     };
     assert_eq!(serve(&mut rig, 1, 0), Ok(CommandOutcome::Done));
     assert_eq!(serve(&mut rig, 2, 3), Err(Rejection::InUse));
@@ -193,7 +193,7 @@ fn events_expire_only_below_level_7() {
     rig.now += MAX_EVENT_AGE_MS / 2 + 60_000;
     run_with_author(&mut rig, EventOrigin::Request, put_empty_command("d")).unwrap();
     assert_eq!((query_events(&rig, "t").0.lost, emitted_events(&rig, "t")[0].1.as_str()), (2, "c"));
-    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     rig.now += 2 * MAX_EVENT_AGE_MS;
     run_with_author(&mut rig, EventOrigin::Request, put_empty_command("e")).unwrap();
     assert_eq!((query_events(&rig, "t").0.lost, emitted_events(&rig, "t").len()), (2, 3));
@@ -207,8 +207,8 @@ fn removing_any_subset_keeps_the_other_events_in_order_and_counts_the_refused() 
     let removal = |server, delivered, refused| {
         Command::RemoveEvents(Box::new(RemoveEvents { target: "t".to_owned(), server, delivered, refused }))
     };
-    assert_eq!(rig.run(removal(1, vec![], vec![])), Err(Rejection::LevelTooLow));
-    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+    assert_eq!(rig.apply_command(removal(1, vec![], vec![])), Err(Rejection::LevelTooLow));
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     let mut lost = 0;
     // Each digit in base 3 says whether its event stays, was delivered or was refused.
     for digits in 0..3_usize.pow(4) {
@@ -221,8 +221,8 @@ fn removing_any_subset_keeps_the_other_events_in_order_and_counts_the_refused() 
             fates.each_ref().map(|events| events.iter().map(BucketEvent::id).collect::<Vec<_>>());
         lost += refused.len() as u64;
         for _ in 0..2 {
-            assert_eq!(rig.run(removal(1, delivered.clone(), refused.clone())), Ok(CommandOutcome::Done));
-            assert_eq!(rig.run(removal(2, staying.clone(), vec![])), Err(Rejection::InUse));
+            assert_eq!(rig.apply_command(removal(1, delivered.clone(), refused.clone())), Ok(CommandOutcome::Done));
+            assert_eq!(rig.apply_command(removal(2, staying.clone(), vec![])), Err(Rejection::InUse));
             let (queue, events) = query_events(&rig, "t");
             assert_eq!(
                 (queue.waiting_count(), queue.lost, &events),
@@ -230,7 +230,7 @@ fn removing_any_subset_keeps_the_other_events_in_order_and_counts_the_refused() 
                 "{digits}"
             );
         }
-        rig.run(removal(1, staying, vec![])).unwrap();
+        rig.apply_command(removal(1, staying, vec![])).unwrap();
     }
 }
 

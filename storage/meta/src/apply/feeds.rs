@@ -6,7 +6,7 @@ use cairn_storage_api::meta::command::CommandOutcome;
 use cairn_storage_api::meta::record::{BucketEvent, BucketSetting, EventFeed, FEED_LEASE_MS, MAX_FEEDS};
 use cairn_storage_base::types::BucketId;
 
-use super::{ApplyFailure, ApplyResult, CommandApplier, increase, require_valid};
+use super::{ApplyFailure, ApplyResult, CommandApplier, add_saturating, require_valid};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::stored;
@@ -41,7 +41,7 @@ impl CommandApplier<'_> {
 
     pub(super) fn add_to_feed(&mut self, feed: &mut EventFeed, event: &BucketEvent) -> Result<(), MetaError> {
         self.overlay.put(self.keys.feed_event(feed.bucket, feed.next), event)?;
-        increase(&mut feed.next, 1);
+        add_saturating(&mut feed.next, 1);
         if feed.next.saturating_sub(feed.first) > MAX_FEED_EVENTS {
             self.remove_oldest_feed_event(feed);
         }
@@ -49,7 +49,7 @@ impl CommandApplier<'_> {
     }
 
     /// Removes feeds whose lease has expired. Returns whether more work remains.
-    pub(super) fn collect_feeds(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+    pub(super) fn remove_expired_feeds(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
         for (key, value) in self.overlay.scan(&self.keys.feeds(), usize::MAX)? {
             let mut feed: EventFeed = stored::decode(&value, &key)?;
             if self.is_feed_leased(&feed) {
@@ -72,7 +72,7 @@ impl CommandApplier<'_> {
 
     fn remove_oldest_feed_event(&mut self, feed: &mut EventFeed) {
         self.overlay.delete(self.keys.feed_event(feed.bucket, feed.first));
-        increase(&mut feed.first, 1);
+        add_saturating(&mut feed.first, 1);
     }
 
     /// Whether the feed's lease is active. A lease that ends too far ahead, because the time was set back, is not.
@@ -102,7 +102,7 @@ mod tests {
     use crate::testing::{BUCKET, GroupRig, put_command};
 
     fn listen(rig: &mut GroupRig) -> FeedCursor {
-        rig.run(Command::Listen { buckets: vec![BucketId(404), BUCKET] }).unwrap();
+        rig.apply_command(Command::Listen { buckets: vec![BucketId(404), BUCKET] }).unwrap();
         read_feed(rig, None).unwrap().0
     }
 
@@ -116,7 +116,7 @@ mod tests {
 
     fn put_objects(rig: &mut GroupRig, count: u64) {
         for number in 0..count {
-            let envelope = rig.envelope(put_command(&number.to_string(), NewBody::Empty, 0));
+            let envelope = rig.next_envelope(put_command(&number.to_string(), NewBody::Empty, 0));
             rig.apply(vec![CommandEnvelope { author: Some(Box::default()), ..envelope }]).remove(0).unwrap();
         }
     }

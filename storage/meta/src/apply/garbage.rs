@@ -59,12 +59,13 @@ impl CommandApplier<'_> {
     pub(super) fn collect_garbage(&mut self, limit: u32, grace_ms: u64) -> ApplyResult<CommandOutcome> {
         let limit = limit.max(1);
         let mut remaining = limit;
-        let more_history = self.expire_retained_buckets(&mut remaining)? | self.collect_history(&mut remaining)?;
+        let more_history =
+            self.expire_retained_buckets(&mut remaining)? | self.run_schedules_and_prune_history(&mut remaining)?;
         let is_held = self.refresh_backup_holds()?;
-        let more_annotations = self.collect_annotations(&mut remaining)?;
+        let more_annotations = self.purge_dead_annotations(&mut remaining)?;
         let more_manifests = match self.state.time_ms.checked_sub(grace_ms) {
             Some(horizon) if !is_held && self.state.redated_ms <= horizon => {
-                self.collect_manifests(horizon, &mut remaining)?
+                self.remove_garbage_manifests(horizon, &mut remaining)?
             }
             _ => false,
         };
@@ -73,7 +74,7 @@ impl CommandApplier<'_> {
             Some(horizon) => self.expire_completed_uploads(horizon, &mut remaining)?,
             None => false,
         };
-        let more_feeds = self.collect_feeds(&mut remaining)?;
+        let more_feeds = self.remove_expired_feeds(&mut remaining)?;
         let more_counting = self.continue_counting_usage(limit)?;
         let more = more_history
             || more_annotations
@@ -87,7 +88,11 @@ impl CommandApplier<'_> {
 
     /// Removes manifests that lost their last reference from a version or part no later than `horizon`. Returns whether
     /// more remain.
-    pub(super) fn collect_manifests(&mut self, horizon: UnixMillis, remaining: &mut u32) -> Result<bool, MetaError> {
+    pub(super) fn remove_garbage_manifests(
+        &mut self,
+        horizon: UnixMillis,
+        remaining: &mut u32,
+    ) -> Result<bool, MetaError> {
         let mut has_postponed = false;
         let mut has_removed = false;
         loop {
@@ -115,9 +120,9 @@ impl CommandApplier<'_> {
                     return Ok(true);
                 }
                 if !std::mem::replace(&mut has_removed, true) {
-                    self.expect_sweep()?;
+                    self.record_upcoming_sweep()?;
                 }
-                if self.collect_manifest(since_ms, ManifestId(id), remaining)? {
+                if self.remove_garbage_manifest(since_ms, ManifestId(id), remaining)? {
                     // Its part manifests were queued with the same time, so they sort before the rest of `dead_entries`.
                     break;
                 }
@@ -127,8 +132,8 @@ impl CommandApplier<'_> {
 
     /// Moves a queued manifest to the time of its last hold, if that is later than `since_ms`. Returns whether it did.
     fn postpone_if_held(&mut self, since_ms: UnixMillis, id: ManifestId) -> Result<bool, MetaError> {
-        let Some(ReadHold(held_ms)) = self.overlay.load(&self.keys.read_hold(id))? else { return Ok(false) };
-        self.overlay.delete(self.keys.read_hold(id));
+        let Some(ReadHold(held_ms)) = self.overlay.load(&self.keys.read_hold_key(id))? else { return Ok(false) };
+        self.overlay.delete(self.keys.read_hold_key(id));
         let held_ms = held_ms.min(self.state.time_ms);
         if held_ms > since_ms {
             self.overlay.delete(self.keys.garbage_entry(since_ms, id));
@@ -154,28 +159,28 @@ impl CommandApplier<'_> {
 
     /// Removes one manifest that nothing references, or as many of its entries as `remaining` allows. Returns whether it is
     /// a parts manifest.
-    fn collect_manifest(
+    fn remove_garbage_manifest(
         &mut self,
         since_ms: UnixMillis,
         id: ManifestId,
         remaining: &mut u32,
     ) -> Result<bool, MetaError> {
-        let kind = self.load_manifest(id)?.kind;
+        let kind = self.load_manifest_header(id)?.kind;
         let is_gone = match &kind {
-            ManifestKind::Chunks => self.collect_pages::<ChunkPage>(id, remaining, |applier, chunk| {
+            ManifestKind::Chunks => self.remove_manifest_pages::<ChunkPage>(id, remaining, |applier, chunk| {
                 applier.overlay.delete(applier.keys.chunk_reference(&chunk.hash, id));
                 Ok(())
             })?,
             // Its parts have been unreachable for as long as the manifest itself.
             ManifestKind::Parts { .. } => {
-                self.collect_pages::<PartPage>(id, remaining, |applier, part| match part.body {
+                self.remove_manifest_pages::<PartPage>(id, remaining, |applier, part| match part.body {
                     StoredBody::Manifest(child) => applier.release_manifest(child, since_ms),
                     other => applier.release_body(&other),
                 })?
             }
         };
         if is_gone {
-            self.overlay.delete(self.keys.manifest(id));
+            self.overlay.delete(self.keys.manifest_header_key(id));
             self.overlay.delete(self.keys.garbage_entry(since_ms, id));
             self.count_manifest_removed();
         }
@@ -184,7 +189,7 @@ impl CommandApplier<'_> {
 
     /// Removes at most `remaining` entries from a manifest's pages, and returns whether all pages are gone. A page shrinks
     /// from its end, so that the remaining entries keep their offsets.
-    fn collect_pages<P: ManifestPage>(
+    fn remove_manifest_pages<P: ManifestPage>(
         &mut self,
         id: ManifestId,
         remaining: &mut u32,

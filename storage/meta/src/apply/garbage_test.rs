@@ -6,7 +6,7 @@ use crate::check::check_invariants;
 use crate::testing::{GroupRig, chunk_hash};
 
 fn collect_garbage(rig: &mut GroupRig, limit: u32, grace_ms: u64) -> (u32, bool) {
-    match rig.run(Command::CollectGarbage { limit, grace_ms }) {
+    match rig.apply_command(Command::CollectGarbage { limit, grace_ms }) {
         Ok(CommandOutcome::Progress { taken, more }) => (taken, more),
         other => panic!("{other:?}"),
     }
@@ -15,7 +15,7 @@ fn collect_garbage(rig: &mut GroupRig, limit: u32, grace_ms: u64) -> (u32, bool)
 #[test]
 fn a_reference_remains_until_the_grace_period_ends() {
     let mut rig = GroupRig::with_bucket();
-    let id = rig.put_chunks("k", &[5]);
+    let id = rig.put_chunked_object("k", &[5]);
     rig.delete_object("k").unwrap();
     let referenced = |rig: &GroupRig| {
         let hashes = vec![[0; 32], chunk_hash(id, 0), chunk_hash(id, 1), [0xff; 32]];
@@ -33,7 +33,7 @@ fn a_reference_remains_until_the_grace_period_ends() {
 #[test]
 fn a_chunk_of_two_manifests_loses_one_reference_at_a_time() {
     let mut rig = GroupRig::with_bucket();
-    let id = rig.put_chunks("one", &[5]);
+    let id = rig.put_chunked_object("one", &[5]);
     let (mut body, size) = crate::testing::chunked_body(rig.next_manifest_id(), &[5, 5]);
     if let cairn_storage_api::meta::command::NewBody::Chunks { chunks, .. } = &mut body {
         // The same chunk twice within one body, too.
@@ -56,10 +56,11 @@ fn a_chunk_of_two_manifests_loses_one_reference_at_a_time() {
 fn collection_steps_are_bounded_and_terminate() {
     let mut rig = GroupRig::with_bucket();
     for place in 0..100 {
-        rig.put_chunks(&format!("k{place}"), &[1; 7]);
+        rig.put_chunked_object(&format!("k{place}"), &[1; 7]);
     }
     let keys = rig.list_keys();
-    rig.run(crate::testing::delete_objects_command(&keys.iter().map(String::as_str).collect::<Vec<_>>())).unwrap();
+    rig.apply_command(crate::testing::delete_objects_command(&keys.iter().map(String::as_str).collect::<Vec<_>>()))
+        .unwrap();
     let mut left = 700;
     while left > 0 {
         let (taken, more) = collect_garbage(&mut rig, 90, 0);
@@ -77,7 +78,7 @@ fn referenced_chunks_are_listed_once_each_in_hash_order() {
     let mut hashes = Vec::new();
     let mut manifests = Vec::new();
     for (key, chunks) in [("a", 3), ("b", 2)] {
-        let id = rig.put_chunks(key, &vec![5; chunks]);
+        let id = rig.put_chunked_object(key, &vec![5; chunks]);
         manifests.push(id);
         hashes.extend((0..chunks).map(|chunk| chunk_hash(id, chunk)));
     }
@@ -103,7 +104,7 @@ fn garbage_from_a_fast_clock_is_collected_one_grace_period_after_the_correction(
     let mut rig = GroupRig::with_bucket();
     let keys: Vec<String> = (0..2 * SCAN_BATCH_LEN).map(|number| format!("k{number}")).collect();
     for key in &keys {
-        rig.put_chunks(key, &[5]);
+        rig.put_chunked_object(key, &[5]);
     }
     let real_now = rig.now;
     rig.now += 30 * 60_000;
@@ -123,7 +124,7 @@ fn garbage_is_not_collected_early_after_a_slow_clock_is_corrected() {
     const HOUR: u64 = 60 * 60_000;
     for behind in [HOUR, 25 * HOUR] {
         let mut rig = GroupRig::with_bucket();
-        rig.put_chunks("k", &[5]);
+        rig.put_chunked_object("k", &[5]);
         rig.delete_object("k").unwrap();
         let real_now = rig.now;
         rig.now = real_now - behind;

@@ -15,7 +15,7 @@ use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
 use super::counter::subtract_or_zero;
-use super::{CommandApplier, increase};
+use super::{CommandApplier, add_saturating};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
@@ -73,8 +73,8 @@ pub(super) struct LedgerDelta {
 impl LedgerDelta {
     fn count_bytes(&mut self, change: HoldChange, bytes: u64) {
         match change {
-            HoldChange::Hold => increase(&mut self.added_bytes, bytes),
-            HoldChange::Release => increase(&mut self.freed_bytes, bytes),
+            HoldChange::Hold => add_saturating(&mut self.added_bytes, bytes),
+            HoldChange::Release => add_saturating(&mut self.freed_bytes, bytes),
         }
     }
 }
@@ -141,7 +141,7 @@ impl CommandApplier<'_> {
         id: ManifestId,
         is_reversed: bool,
     ) -> Result<impl Iterator<Item = Result<LedgerPart, MetaError>>, MetaError> {
-        let header = self.load_manifest(id)?;
+        let header = self.load_manifest_header(id)?;
         let (single_part, mut index) = match header.kind {
             ManifestKind::Chunks => (Some(Ok((id, header.size))), Vec::new()),
             ManifestKind::Parts { index, .. } => (None, index),

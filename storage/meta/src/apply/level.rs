@@ -9,7 +9,7 @@ use crate::overlay::StateReader;
 
 impl CommandApplier<'_> {
     /// Raises the cluster level that the group has committed. A lower or equal one changes nothing.
-    pub(super) fn set_level(&mut self, level: ClusterLevel) -> ApplyResult<CommandOutcome> {
+    pub(super) fn raise_level(&mut self, level: ClusterLevel) -> ApplyResult<CommandOutcome> {
         if level > self.committed_level()? {
             self.overlay.put(self.keys.cluster_level(), &level)?;
             self.add_missing_ledgers()?;
@@ -18,7 +18,7 @@ impl CommandApplier<'_> {
     }
 
     /// Rejects a command that needs a cluster level that the group has not committed.
-    pub(super) fn check_level(&self, required: ClusterLevel) -> ApplyResult<()> {
+    pub(super) fn require_committed_level(&self, required: ClusterLevel) -> ApplyResult<()> {
         // Most commands are of level 1, and need no lookup.
         if required > ClusterLevel::V1 && required > self.committed_level()? {
             return Err(Rejection::LevelTooLow.into());
@@ -46,7 +46,7 @@ mod tests {
         let group = rig.store.group();
         let overlay = WriteOverlay::new(&rig.store.db);
         let keys = KeyBuilder::new(group, FIRST_GENERATION);
-        CommandApplier::new(overlay, keys, group, GroupState::default()).check_level(required).is_ok()
+        CommandApplier::new(overlay, keys, group, GroupState::default()).require_committed_level(required).is_ok()
     }
 
     #[test]
@@ -55,7 +55,7 @@ mod tests {
         assert_eq!(rig.query(Query::Level), QueryResponse::Level(ClusterLevel::V1));
         assert!(accepts_level(&rig, ClusterLevel::V1) && !accepts_level(&rig, ClusterLevel::V2));
         for level in [ClusterLevel::V2, ClusterLevel::V2, ClusterLevel::V1] {
-            assert_eq!(rig.run(Command::SetLevel { level }), Ok(CommandOutcome::Done));
+            assert_eq!(rig.apply_command(Command::SetLevel { level }), Ok(CommandOutcome::Done));
             assert_eq!(rig.query(Query::Level), QueryResponse::Level(ClusterLevel::V2));
         }
         assert!(accepts_level(&rig, ClusterLevel::V2) && !accepts_level(&rig, ClusterLevel(3)));
@@ -72,13 +72,13 @@ mod tests {
             records
         };
         let mut rig = GroupRig::with_bucket();
-        rig.run(Command::SetLevel { level: ClusterLevel::V3 }).unwrap();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V3 }).unwrap();
         let before = contents(&rig);
         for command in cairn_storage_testing::level4::commands() {
             // No level allows a command to set the replication status.
             let expected =
                 if matches!(command, Command::SetLabel { .. }) { Rejection::Invalid } else { Rejection::LevelTooLow };
-            assert_eq!(rig.run(command.clone()), Err(expected), "{command:?}");
+            assert_eq!(rig.apply_command(command.clone()), Err(expected), "{command:?}");
         }
         rig.collect_all_garbage(10, 0);
         assert_eq!(contents(&rig), before);
@@ -87,18 +87,18 @@ mod tests {
     #[test]
     fn a_group_at_level_4_rejects_the_commands_of_level_5() {
         let mut rig = GroupRig::with_bucket();
-        rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
         for command in cairn_storage_testing::level5::commands() {
-            assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
+            assert_eq!(rig.apply_command(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
         }
     }
 
     #[test]
     fn a_group_at_level_5_rejects_the_commands_of_level_6() {
         let mut rig = GroupRig::with_bucket();
-        rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
         for command in cairn_storage_testing::level6::commands() {
-            assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
+            assert_eq!(rig.apply_command(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
         }
     }
 }

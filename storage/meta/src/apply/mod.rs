@@ -36,7 +36,7 @@ use cairn_storage_api::meta::command::{
 use cairn_storage_api::meta::record::Versioning;
 use cairn_storage_base::types::{BucketId, GroupId, ROOT_GROUP, UnixMillis, VersionId};
 
-use self::counter::{decrease, increase};
+use self::counter::{add_saturating, subtract_saturating};
 use self::versions::VersionToDelete;
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
@@ -111,8 +111,8 @@ impl<'a> CommandApplier<'a> {
         log_index: u64,
         batch: &CommandBatch,
     ) -> Result<Vec<Result<CommandOutcome, Rejection>>, MetaError> {
-        self.update_time(|applier| applier.advance_time(batch.stamped_ms))?;
-        self.expire_operations();
+        self.change_time_and_clamp_rounds(|applier| applier.advance_time(batch.stamped_ms))?;
+        self.delete_expired_results();
         let mut results = Vec::with_capacity(batch.envelopes.len());
         for (position, envelope) in (0..).zip(&batch.envelopes) {
             self.log_position =
@@ -146,16 +146,16 @@ impl<'a> CommandApplier<'a> {
     }
 
     fn apply_command(&mut self, command: &Command) -> ApplyResult<CommandOutcome> {
-        self.check_level(command.required_level())?;
+        self.require_committed_level(command.required_level())?;
         self.check_not_loading(command)?;
         let is_root_group = self.group == ROOT_GROUP;
         match command {
             Command::Nothing => Ok(CommandOutcome::Done),
             Command::ResetClock => {
-                self.update_time(Self::reset_clock)?;
+                self.change_time_and_clamp_rounds(Self::reset_clock)?;
                 Ok(CommandOutcome::Done)
             }
-            Command::SetLevel { level } => self.set_level(*level),
+            Command::SetLevel { level } => self.raise_level(*level),
             Command::Backup(command) => self.apply_backup_command(command),
             Command::Root(command) if is_root_group => self.apply_root_command(command),
             Command::Iam { judged: authorized, command } if is_root_group => {
@@ -230,9 +230,13 @@ impl<'a> CommandApplier<'a> {
                 };
                 self.copy_object(source, ObjectRef::new(*bucket, key), condition, *owner, *inline_id)
             }
-            Command::SetLabel { bucket, key, version, label, expected, value } => {
-                self.set_label(ObjectRef::new(*bucket, key), *version, *label, expected.as_ref(), value.as_ref())
-            }
+            Command::SetLabel { bucket, key, version, label, expected, value } => self.compare_and_set_label(
+                ObjectRef::new(*bucket, key),
+                *version,
+                *label,
+                expected.as_ref(),
+                value.as_ref(),
+            ),
             Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered } => self
                 .rename_object(
                     ObjectRef::new(*bucket, source_key),

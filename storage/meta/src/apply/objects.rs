@@ -12,7 +12,7 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{ManifestId, UploadId, UserId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::{ApplyResult, CommandApplier, check_object_key, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, check_object_key, require_valid};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::order::VersionPosition;
@@ -74,7 +74,8 @@ impl CommandApplier<'_> {
         check_object_key(object.key)?;
         self.require_live_bucket(source.object.bucket)?;
         let versioning = self.require_live_bucket(object.bucket)?;
-        let (_, source_record) = self.load_version(source.object, source.version)?.ok_or(Rejection::SourceChanged)?;
+        let (_, source_record) =
+            self.load_non_marker_version(source.object, source.version)?.ok_or(Rejection::SourceChanged)?;
         if source.object == object && source_record.attributes.label(VersionLabel::Annotations).is_some() {
             // Annotations were added after the gateway read the source, and would be lost.
             return Err(Rejection::SourceChanged.into());
@@ -92,7 +93,7 @@ impl CommandApplier<'_> {
         attributes.clear_replication();
         self.check_quota_for_copy(object, versioning, old.as_ref(), &source_record.body, source_record.size)?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
-        let body = self.share_body(&source_record.body, inline_id)?;
+        let body = self.reference_or_copy_body(&source_record.body, inline_id)?;
         let content = NewVersionFields {
             size: source_record.size,
             etag: source_record.etag,
@@ -153,7 +154,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `Command::SetLabel`: sets or removes a label of a version, if the label still has the expected value.
-    pub(super) fn set_label(
+    pub(super) fn compare_and_set_label(
         &mut self,
         object: ObjectRef<'_>,
         version: VersionId,
@@ -164,7 +165,7 @@ impl CommandApplier<'_> {
         self.require_live_bucket(object.bucket)?;
         // These labels have their own commands and rules.
         require_valid(!matches!(label, VersionLabel::Lock | VersionLabel::Annotations))?;
-        let Some((db_key, mut record)) = self.load_version(object, version)? else {
+        let Some((db_key, mut record)) = self.load_non_marker_version(object, version)? else {
             let key_exists = self.overlay.contains(&self.current_version_key(object))?;
             return Err(if key_exists { Rejection::SourceChanged } else { Rejection::NoSuchKey }.into());
         };
@@ -185,7 +186,7 @@ impl CommandApplier<'_> {
     }
 
     /// Returns the database key and record of a version, unless it is gone or is a delete marker.
-    pub(super) fn load_version(
+    pub(super) fn load_non_marker_version(
         &self,
         object: ObjectRef<'_>,
         version: VersionId,
@@ -252,8 +253,8 @@ impl CommandApplier<'_> {
     }
 
     fn count_new_version(&mut self, object: ObjectRef<'_>, record: &VersionRecord) -> Result<(), MetaError> {
-        increase(&mut self.state.statistics.objects, 1);
-        increase(&mut self.state.statistics.object_bytes, record.size);
+        add_saturating(&mut self.state.statistics.objects, 1);
+        add_saturating(&mut self.state.statistics.object_bytes, record.size);
         self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(record))
     }
 

@@ -15,7 +15,7 @@ fn put_if(rig: &mut GroupRig, condition: WriteCondition) -> Result<CommandOutcom
     if let Command::PutObject { condition: slot, .. } = &mut command {
         *slot = condition;
     }
-    rig.run(command)
+    rig.apply_command(command)
 }
 
 fn delete_if(
@@ -25,7 +25,7 @@ fn delete_if(
     size: Option<u64>,
 ) -> Result<bool, Rejection> {
     let target = DeleteTarget { key: "k".to_owned(), condition, modified_ms, size };
-    match rig.run(Command::DeleteObjects { bucket: BUCKET, targets: vec![target] }) {
+    match rig.apply_command(Command::DeleteObjects { bucket: BUCKET, targets: vec![target] }) {
         Ok(CommandOutcome::Deleted(mut results)) => results.remove(0),
         other => panic!("{other:?}"),
     }
@@ -36,7 +36,7 @@ fn copy(rig: &mut GroupRig, from: &str, to: &str) -> Result<CommandOutcome, Reje
     let source_version =
         rig.read_object(from, ByteSelection::Nothing, 0).map(|(record, _)| record.version).unwrap_or_default();
     let inline_id = rig.next_manifest_id();
-    rig.run(crate::testing::copy_object_command((from, source_version), to, UserId([8; 16]), inline_id))
+    rig.apply_command(crate::testing::copy_object_command((from, source_version), to, UserId([8; 16]), inline_id))
 }
 
 #[test]
@@ -77,10 +77,10 @@ fn a_thousand_targets_are_deleted_at_once_and_not_one_more() {
         rig.put_bytes(key, b"x");
     }
     let mut targets: Vec<&str> = keys.iter().map(String::as_str).collect();
-    assert_eq!(rig.run(delete_objects_command(&targets)), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(delete_objects_command(&targets)), Err(Rejection::Invalid));
     targets[999] = targets[0];
     targets.truncate(1000);
-    let Ok(CommandOutcome::Deleted(results)) = rig.run(delete_objects_command(&targets)) else { panic!() };
+    let Ok(CommandOutcome::Deleted(results)) = rig.apply_command(delete_objects_command(&targets)) else { panic!() };
     assert_eq!(results.len(), 1000);
     assert!(results[..999].iter().all(|result| *result == Ok(true)));
     assert_eq!(results[999], Ok(false));
@@ -96,7 +96,7 @@ fn overwriting_an_object_releases_its_body() {
     rig.put_bytes("k", b"one");
     rig.put_bytes("k", b"two");
     assert_eq!(check_invariants(&rig.store), 0);
-    rig.put_chunks("k", &[5, 5]);
+    rig.put_chunked_object("k", &[5, 5]);
     assert_eq!(check_invariants(&rig.store), 2);
     rig.put_bytes("k", b"three");
     let statistics = rig.statistics();
@@ -108,7 +108,7 @@ fn overwriting_an_object_releases_its_body() {
 #[test]
 fn versions_carry_their_log_position_and_the_state_machine_time() {
     let mut rig = GroupRig::with_bucket();
-    let commands = ["a", "b"].map(|key| rig.envelope(put_command(key, NewBody::Empty, 0)));
+    let commands = ["a", "b"].map(|key| rig.next_envelope(put_command(key, NewBody::Empty, 0)));
     let results = rig.apply(commands.to_vec());
     let at = |result: &Result<CommandOutcome, Rejection>| match result {
         Ok(CommandOutcome::Version(record)) => (record.version.log_index, record.version.position, record.modified_ms),
@@ -127,7 +127,7 @@ fn versions_carry_their_log_position_and_the_state_machine_time() {
 #[test]
 fn a_copy_shares_the_manifest_until_both_are_gone() {
     let mut rig = GroupRig::with_bucket();
-    let id = rig.put_chunks("k", &[5, 6]);
+    let id = rig.put_chunked_object("k", &[5, 6]);
     copy(&mut rig, "k", "copy").unwrap();
     rig.delete_object("k").unwrap();
     assert_eq!(rig.statistics().garbage_manifests, 0);
@@ -143,7 +143,7 @@ fn a_copy_shares_the_manifest_until_both_are_gone() {
 #[test]
 fn a_copy_onto_itself_keeps_the_body() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("large", &[5]);
+    rig.put_chunked_object("large", &[5]);
     rig.put_bytes("small", b"small");
     for key in ["large", "small"] {
         copy(&mut rig, key, key).unwrap();
@@ -163,14 +163,14 @@ fn a_copy_is_rejected_if_the_source_version_changed() {
     rig.put_bytes("k", b"two");
     let inline_id = rig.next_manifest_id();
     let stale = crate::testing::copy_object_command(("k", seen_version), "copy", UserId([8; 16]), inline_id);
-    assert_eq!(rig.run(stale), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(stale), Err(Rejection::SourceChanged));
     assert_eq!(rig.list_keys(), ["k"]);
 }
 
 #[test]
 fn chunks_that_were_touched_too_long_ago_are_refused() {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetGrace { grace_ms: 1000 }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: 1000 }).unwrap();
     let id = rig.next_manifest_id();
     let put_with_age = |age| {
         let (mut body, size) = chunked_body(id, &[5]);
@@ -179,9 +179,9 @@ fn chunks_that_were_touched_too_long_ago_are_refused() {
         }
         put_command("k", body, size)
     };
-    assert_eq!(rig.run(put_with_age(501)), Err(Rejection::TouchTooOld));
+    assert_eq!(rig.apply_command(put_with_age(501)), Err(Rejection::TouchTooOld));
     assert_eq!(check_invariants(&rig.store), 0);
-    assert!(rig.run(put_with_age(500)).is_ok());
+    assert!(rig.apply_command(put_with_age(500)).is_ok());
 }
 
 #[test]
@@ -273,19 +273,19 @@ fn a_label_is_set_on_the_authorized_version_and_is_not_copied() {
         assert_eq!(record.attributes.labels.len(), usize::from(record.attributes.label(VersionLabel::Acl).is_some()));
         record.attributes.label(VersionLabel::Acl).map(|value| value.to_vec())
     };
-    assert_eq!(rig.run(set(version, None, Some(b"acl".to_vec()))), Ok(CommandOutcome::Done));
+    assert_eq!(rig.apply_command(set(version, None, Some(b"acl".to_vec()))), Ok(CommandOutcome::Done));
     let stale = set(version, None, Some(b"judged by the one before".to_vec()));
-    assert_eq!(rig.run(stale), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(stale), Err(Rejection::SourceChanged));
     assert_eq!(label(&rig, "k"), Some(b"acl".to_vec()));
     assert_eq!(rig.read_object("k", ByteSelection::Nothing, 0).unwrap().0.version, version, "it is the same version");
     copy(&mut rig, "k", "copy").unwrap();
     assert_eq!(label(&rig, "copy"), None);
     let too_long = vec![7; MAX_LABELS_LEN + 1];
-    assert_eq!(rig.run(set(version, Some(b"acl"), Some(too_long))), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(set(version, Some(b"acl"), Some(too_long))), Err(Rejection::Invalid));
     assert_eq!(label(&rig, "k"), Some(b"acl".to_vec()));
     rig.put_bytes("k", b"two");
     assert_eq!(label(&rig, "k"), None, "another version has its own");
-    assert_eq!(rig.run(set(version, None, None)), Err(Rejection::SourceChanged));
+    assert_eq!(rig.apply_command(set(version, None, None)), Err(Rejection::SourceChanged));
     let missing = Command::SetLabel {
         bucket: BUCKET,
         key: "none".to_owned(),
@@ -294,7 +294,7 @@ fn a_label_is_set_on_the_authorized_version_and_is_not_copied() {
         expected: None,
         value: None,
     };
-    assert_eq!(rig.run(missing), Err(Rejection::NoSuchKey));
+    assert_eq!(rig.apply_command(missing), Err(Rejection::NoSuchKey));
 }
 
 /// Renames with the versions that are current, unless another source version is given.
@@ -306,7 +306,7 @@ fn rename(
 ) -> Result<CommandOutcome, Rejection> {
     let source_version =
         rig.read_object(from, ByteSelection::Nothing, 0).map(|(record, _)| record.version).unwrap_or_default();
-    rig.run(Command::RenameObject {
+    rig.apply_command(Command::RenameObject {
         bucket: BUCKET,
         source_key: from.to_owned(),
         source_version,
@@ -319,7 +319,7 @@ fn rename(
 #[test]
 fn a_renamed_object_is_unchanged_under_its_new_key() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("a", &[5, 5]);
+    rig.put_chunked_object("a", &[5, 5]);
     rig.put_bytes("b", b"in the way");
     let (before, body) = rig.read_object("a", ByteSelection::All, 9).unwrap();
     rig.now += 5_000;
@@ -386,7 +386,7 @@ fn listings_include_the_storage_class_and_no_other_attribute() {
         if let Command::PutObject { attributes: slot, .. } = &mut command {
             slot.clone_from(&attributes);
         }
-        rig.run(command).unwrap();
+        rig.apply_command(command).unwrap();
         let prefix = String::new();
         let delimiter = None;
         let from = ListFrom::Start;

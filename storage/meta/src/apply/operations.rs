@@ -49,7 +49,7 @@ impl CommandApplier<'_> {
 
     /// Deletes expired command results, a whole minute at a time. Keeps the results of operations that are newer than
     /// any seen ten minutes ago, in case the clock has jumped.
-    pub(super) fn expire_operations(&mut self) {
+    pub(super) fn delete_expired_results(&mut self) {
         let cutoff_ms = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS);
         let safe_cutoff_ms = self.state.issued_ms[0].saturating_add(1);
         let to = (cutoff_ms - cutoff_ms % EXPIRY_STEP_MS).min(safe_cutoff_ms);

@@ -12,7 +12,7 @@ fn count_stored_results(rig: &GroupRig) -> usize {
 #[test]
 fn a_retried_operation_has_no_effect_and_returns_the_same_result() {
     let mut rig = GroupRig::with_bucket();
-    let first = rig.envelope(put_command("k", NewBody::Empty, 0));
+    let first = rig.next_envelope(put_command("k", NewBody::Empty, 0));
     let first_result = rig.apply(vec![first.clone()]);
     rig.delete_object("k").unwrap();
     rig.now += RESULT_RETENTION_MS;
@@ -20,10 +20,10 @@ fn a_retried_operation_has_no_effect_and_returns_the_same_result() {
     assert!(rig.list_keys().is_empty());
 
     // Also within one entry, and for a rejected command.
-    let refused = rig.envelope(Command::SealBucket { bucket: cairn_storage_base::types::BucketId(99) });
+    let refused = rig.next_envelope(Command::SealBucket { bucket: cairn_storage_base::types::BucketId(99) });
     let results = rig.apply(vec![refused.clone(), refused.clone()]);
     assert_eq!(results, [Err(Rejection::UnknownBucket), Err(Rejection::UnknownBucket)]);
-    rig.run(create_bucket_command(cairn_storage_base::types::BucketId(99))).unwrap();
+    rig.apply_command(create_bucket_command(cairn_storage_base::types::BucketId(99))).unwrap();
     assert_eq!(rig.apply(vec![refused]), [Err(Rejection::UnknownBucket)]);
     check_invariants(&rig.store);
 }
@@ -31,8 +31,8 @@ fn a_retried_operation_has_no_effect_and_returns_the_same_result() {
 #[test]
 fn an_operation_older_than_the_stored_results_is_rejected() {
     let mut rig = GroupRig::with_bucket();
-    let old = rig.envelope(put_command("k", NewBody::Empty, 0));
-    let recent = rig.envelope(delete_objects_command(&["k"]));
+    let old = rig.next_envelope(put_command("k", NewBody::Empty, 0));
+    let recent = rig.next_envelope(delete_objects_command(&["k"]));
     let first_result = rig.apply(vec![recent.clone()]);
     rig.now += RESULT_RETENTION_MS;
     assert_eq!(rig.apply(vec![recent.clone()]), first_result);
@@ -46,12 +46,12 @@ fn an_operation_older_than_the_stored_results_is_rejected() {
 fn results_are_forgotten_once_their_operations_would_be_refused() {
     let mut rig = GroupRig::with_bucket();
     for _ in 0..50 {
-        rig.run(Command::Nothing).unwrap();
+        rig.apply_command(Command::Nothing).unwrap();
         rig.now += 1000;
     }
     assert_eq!(count_stored_results(&rig), 51);
     rig.now = START_MS + RESULT_RETENTION_MS;
-    rig.run(Command::Nothing).unwrap();
+    rig.apply_command(Command::Nothing).unwrap();
     assert_eq!(count_stored_results(&rig), 52);
     rig.now += 2 * EXPIRY_STEP_MS;
     let envelope = CommandEnvelope {

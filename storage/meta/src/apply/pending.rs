@@ -5,17 +5,21 @@ use cairn_storage_api::meta::pending::{MAX_WRITES_PER_COMMAND, PendingCommand};
 use cairn_storage_base::types::ManifestId;
 
 use super::repair::CopyEvidence;
-use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::schema::DbKey;
 use crate::stored;
-use crate::stored::pending::{PendingCounts, PendingWrite};
+use crate::stored::pending::{PendingCounts, StoredPendingWrite};
 
 impl CommandApplier<'_> {
-    pub(super) fn add_pending_write(&mut self, manifest: ManifestId, write: &PendingWrite) -> Result<(), MetaError> {
+    pub(super) fn add_pending_write(
+        &mut self,
+        manifest: ManifestId,
+        write: &StoredPendingWrite,
+    ) -> Result<(), MetaError> {
         let mut counts = self.load_pending_counts()?;
-        increase(&mut counts.current, 1);
+        add_saturating(&mut counts.current, 1);
         self.overlay.put(self.keys.pending_write(counts.generation, manifest), write)?;
         self.overlay.put(self.keys.pending_counts(), &counts)
     }
@@ -50,12 +54,12 @@ impl CommandApplier<'_> {
         &mut self,
         id: ManifestId,
         counts: &mut PendingCounts,
-    ) -> Result<Option<PendingWrite>, MetaError> {
+    ) -> Result<Option<StoredPendingWrite>, MetaError> {
         for (age, count) in [(0, &mut counts.current), (1, &mut counts.previous)] {
             let key = self.keys.pending_write(counts.generation.wrapping_sub(age), id);
             if let Some(write) = self.overlay.load(&key)? {
                 self.overlay.delete(key);
-                decrease(count, 1);
+                subtract_saturating(count, 1);
                 return Ok(Some(write));
             }
         }
@@ -71,7 +75,7 @@ impl CommandApplier<'_> {
             self.queue_repair_for_pending(&stored::decode(&value, &key)?)?;
             self.overlay.delete(DbKey { cf: range.cf, bytes: key });
         }
-        decrease(&mut counts.previous, taken.into());
+        subtract_saturating(&mut counts.previous, taken.into());
         if !more {
             let generation = counts.generation.wrapping_add(1);
             *counts = PendingCounts { generation, current: 0, previous: counts.current };
@@ -80,7 +84,7 @@ impl CommandApplier<'_> {
     }
 
     /// The acknowledgements may be older than a report of damage, so they must not override one.
-    fn queue_repair_for_pending(&mut self, write: &PendingWrite) -> Result<(), MetaError> {
+    fn queue_repair_for_pending(&mut self, write: &StoredPendingWrite) -> Result<(), MetaError> {
         self.queue_repair(&write.hash, &write.known, CopyEvidence::Reported)
     }
 }

@@ -13,7 +13,7 @@ const DISKS: [DiskId; 3] = [DiskId([1; 16]), DiskId([2; 16]), DiskId([3; 16])];
 
 fn group_at_level_6() -> GroupRig {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     rig
 }
 
@@ -34,7 +34,7 @@ fn commit_pending_write(rig: &mut GroupRig) -> Result<ManifestId, Rejection> {
 }
 
 fn run_pending_command(rig: &mut GroupRig, command: PendingCommand) -> CommandOutcome {
-    rig.run(Command::Pending(command)).unwrap()
+    rig.apply_command(Command::Pending(command)).unwrap()
 }
 
 fn repair_queue(rig: &GroupRig) -> Vec<RepairEntry> {
@@ -51,8 +51,11 @@ fn a_pending_write_needs_level_6() {
 fn a_report_of_damage_outlasts_both_outcomes_of_a_pending_write() {
     let mut rig = group_at_level_6();
     let [confirmed, failed] = [(); 2].map(|()| commit_pending_write(&mut rig).unwrap());
-    rig.run(Command::QueueRepair { hashes: vec![chunk_hash(confirmed, 0), chunk_hash(failed, 0)], known: Vec::new() })
-        .unwrap();
+    rig.apply_command(Command::QueueRepair {
+        hashes: vec![chunk_hash(confirmed, 0), chunk_hash(failed, 0)],
+        known: Vec::new(),
+    })
+    .unwrap();
     run_pending_command(&mut rig, PendingCommand::Confirm { manifests: vec![confirmed] });
     run_pending_command(&mut rig, PendingCommand::Fail { manifest: failed });
     assert_eq!(Vec::from_iter(repair_queue(&rig).iter().map(|entry| entry.known.len())), [0, 0]);

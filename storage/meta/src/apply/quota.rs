@@ -14,7 +14,7 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{BucketId, ClusterLevel, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::{ApplyResult, CommandApplier, decrease, increase};
+use super::{ApplyResult, CommandApplier, add_saturating, subtract_saturating};
 use crate::error::MetaError;
 use crate::list::decode_key_text;
 use crate::object_ref::ObjectRef;
@@ -40,10 +40,10 @@ impl CommandApplier<'_> {
         let quota = quota.or(self.load_owner_quota_share(bucket)?.map(|_| Quota::default()));
         let mut remaining = INITIAL_COUNT_ROWS;
         match (quota, self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(bucket))?) {
-            (None, _) => self.put_usage(bucket, None)?,
+            (None, _) => self.put_usage_and_adjust_share(bucket, None)?,
             (Some(quota), None) => self.begin_tracking_usage(bucket, quota, &mut remaining)?,
             (Some(quota), Some(usage)) => {
-                self.put_usage(bucket, Some(&BucketUsage { quota, ..usage }))?;
+                self.put_usage_and_adjust_share(bucket, Some(&BucketUsage { quota, ..usage }))?;
                 self.count_bucket_usage(bucket, &mut remaining)?;
             }
         }
@@ -57,9 +57,9 @@ impl CommandApplier<'_> {
         quota: Quota,
         remaining: &mut u32,
     ) -> Result<(), MetaError> {
-        self.put_usage(bucket, None)?;
+        self.put_usage_and_adjust_share(bucket, None)?;
         self.overlay.put(self.keys.uncounted_flag(bucket), &PresenceFlag)?;
-        self.put_usage(
+        self.put_usage_and_adjust_share(
             bucket,
             Some(&BucketUsage { quota, counts_from: Some(String::new()), ..BucketUsage::default() }),
         )?;
@@ -89,7 +89,11 @@ impl CommandApplier<'_> {
     }
 
     /// Writes or deletes a bucket's usage. All such writes go through here, to keep the owner's quota share in step.
-    pub(super) fn put_usage(&mut self, bucket: BucketId, usage: Option<&BucketUsage>) -> Result<(), MetaError> {
+    pub(super) fn put_usage_and_adjust_share(
+        &mut self,
+        bucket: BucketId,
+        usage: Option<&BucketUsage>,
+    ) -> Result<(), MetaError> {
         let db_key = self.keys.bucket_usage(bucket);
         let old: Option<BucketUsage> = self.overlay.load(&db_key)?;
         self.adjust_quota_share(bucket, old.as_ref(), usage)?;
@@ -128,7 +132,7 @@ impl CommandApplier<'_> {
     fn count_bucket_usage(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
         let db_key = self.keys.bucket_usage(bucket);
         let Some(mut usage) = self.overlay.load::<BucketUsage>(&db_key)? else {
-            return self.put_usage(bucket, None);
+            return self.put_usage_and_adjust_share(bucket, None);
         };
         while let Some(from) = usage.counts_from.clone() {
             let Some(key) = self.find_next_object_key(bucket, from.as_bytes())? else {
@@ -140,12 +144,12 @@ impl CommandApplier<'_> {
                 break;
             }
             let UsageAmount { objects, bytes } = self.count_key_usage(ObjectRef::new(bucket, &key), remaining)?;
-            increase(&mut usage.objects, objects);
-            increase(&mut usage.bytes, bytes);
+            add_saturating(&mut usage.objects, objects);
+            add_saturating(&mut usage.bytes, bytes);
             // The smallest key that sorts after `key`.
             usage.counts_from = Some(key + "\0");
         }
-        self.put_usage(bucket, Some(&usage))
+        self.put_usage_and_adjust_share(bucket, Some(&usage))
     }
 
     /// Returns the first object key at or after `from` that has versions, history or open uploads.
@@ -183,8 +187,8 @@ impl CommandApplier<'_> {
         let has_ledger = self.has_ledger(bucket)?;
         let mut add_holder = |applier: &mut Self, content: HeldContent<'_>| {
             let delta = applier.plan_ledger_delta(object, has_ledger, &[(HoldChange::Hold, content)])?;
-            increase(&mut objects, content.is_object.into());
-            increase(&mut bytes, delta.added_bytes);
+            add_saturating(&mut objects, content.is_object.into());
+            add_saturating(&mut bytes, delta.added_bytes);
             applier.write_ledger_delta(delta)
         };
         if let Some(current) = self.load_current_head(object)? {
@@ -213,7 +217,7 @@ impl CommandApplier<'_> {
                 while let Some(page) = self.scan_next_page(&mut parts_range, remaining)? {
                     for (raw, value) in page {
                         let part: PartRecord = stored::decode(&value, &raw)?;
-                        increase(&mut bytes, part.size);
+                        add_saturating(&mut bytes, part.size);
                     }
                 }
             }
@@ -248,7 +252,7 @@ impl CommandApplier<'_> {
         Ok(self.usage_covering_key(object)?.is_some() && self.has_ledger(object.bucket)?)
     }
 
-    /// Adjusts the bucket's usage for bytes that nothing shares. `change` is [`increase`] or [`decrease`].
+    /// Adjusts the bucket's usage for bytes that nothing shares. `change` is [`add_saturating`] or [`subtract_saturating`].
     pub(super) fn adjust_usage(
         &mut self,
         object: ObjectRef<'_>,
@@ -258,7 +262,7 @@ impl CommandApplier<'_> {
         let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
         change(&mut usage.objects, objects);
         change(&mut usage.bytes, bytes);
-        self.put_usage(object.bucket, Some(&usage))
+        self.put_usage_and_adjust_share(object.bucket, Some(&usage))
     }
 
     /// Adjusts the bucket's usage and ledger for a version or a history row that is added or removed.
@@ -271,13 +275,13 @@ impl CommandApplier<'_> {
         let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
         let delta = self.plan_ledger_delta(object, self.has_ledger(object.bucket)?, &[(change, content)])?;
         match change {
-            HoldChange::Hold => increase(&mut usage.objects, content.is_object.into()),
-            HoldChange::Release => decrease(&mut usage.objects, content.is_object.into()),
+            HoldChange::Hold => add_saturating(&mut usage.objects, content.is_object.into()),
+            HoldChange::Release => subtract_saturating(&mut usage.objects, content.is_object.into()),
         }
-        increase(&mut usage.bytes, delta.added_bytes);
-        decrease(&mut usage.bytes, delta.freed_bytes);
+        add_saturating(&mut usage.bytes, delta.added_bytes);
+        subtract_saturating(&mut usage.bytes, delta.freed_bytes);
         self.write_ledger_delta(delta)?;
-        self.put_usage(object.bucket, Some(&usage))
+        self.put_usage_and_adjust_share(object.bucket, Some(&usage))
     }
 
     /// Checks that the quotas allow a new version of `size` bytes that replaces `old` and `parts_bytes` bytes of parts.
@@ -326,7 +330,10 @@ impl CommandApplier<'_> {
             (Versioning::Unversioned, old) => old.cloned(),
             (Versioning::Suspended, Some(old)) if old.null => Some(old.clone()),
             (Versioning::Suspended, _) => {
-                match self.overlay.load::<VersionId>(&self.keys.null_version(object.bucket, object.key.as_bytes()))? {
+                match self
+                    .overlay
+                    .load::<VersionId>(&self.keys.null_version_id_key(object.bucket, object.key.as_bytes()))?
+                {
                     Some(null) => self.overlay.load(&self.noncurrent_version_key(object, null))?,
                     None => None,
                 }
@@ -380,12 +387,12 @@ impl CommandApplier<'_> {
         added: UsageAmount,
         removed: UsageAmount,
     ) -> ApplyResult<()> {
-        if !usage.allows(added, removed) {
+        if !usage.quota_allows_change(added, removed) {
             return Err(Rejection::QuotaExceeded.into());
         }
         let growth = added.saturating_sub(removed);
         match self.load_owner_quota_share(bucket)? {
-            Some((_, share)) if !share.allows(growth, self.timestamp_ms) => {
+            Some((_, share)) if !share.allows_growth(growth, self.timestamp_ms) => {
                 Err(Rejection::ShareExceeded(growth.objects, growth.bytes).into())
             }
             _ => Ok(()),

@@ -10,7 +10,7 @@ use crate::testing::{BUCKET, GroupRig, create_bucket_command};
 type ObjectsAndBytes = (u64, u64);
 
 fn set_quota(rig: &mut GroupRig, quota: Option<Quota>) {
-    assert_eq!(rig.run(Command::SetQuota { bucket: BUCKET, quota }), Ok(CommandOutcome::Done));
+    assert_eq!(rig.apply_command(Command::SetQuota { bucket: BUCKET, quota }), Ok(CommandOutcome::Done));
     check_invariants(&rig.store);
 }
 
@@ -72,7 +72,7 @@ fn versions_and_parts_count_toward_the_quota_until_deleted() {
     assert!(put(&mut rig, "k", 70).is_ok(), "replaces the null version");
     assert_eq!(usage(&rig), Some((2, 100, true)));
     let upload = rig.start_upload("k");
-    rig.run(Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload }).unwrap();
+    rig.apply_command(Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload }).unwrap();
     check_invariants(&rig.store);
 }
 
@@ -120,7 +120,7 @@ fn a_key_with_more_versions_than_are_counted_at_once_is_counted_whole() {
 
 fn change_share(rig: &mut GroupRig, change: QuotaShareChange) -> Result<Option<QuotaShare>, Rejection> {
     let Command::CreateBucket { bucket } = create_bucket_command(BUCKET) else { panic!("unexpected command") };
-    let outcome = rig.run(Command::Share { user: bucket.owner, change });
+    let outcome = rig.apply_command(Command::Share { user: bucket.owner, change });
     check_invariants(&rig.store);
     let CommandOutcome::Share(share) = outcome? else { panic!("unexpected outcome") };
     Ok(share.map(|share| *share))
@@ -164,7 +164,7 @@ fn a_bucket_is_counted_once_while_it_or_its_owner_has_a_quota() {
     change_share(&mut rig, QuotaShareChange::Quota(None)).unwrap();
     assert_eq!(usage(&rig), None);
     change_share(&mut rig, QuotaShareChange::Quota(quota(9, 900))).unwrap();
-    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
+    rig.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
     assert_eq!(lower_allotment(&mut rig, 1, (0, 0)).held, (0, 0));
 }
 
@@ -182,8 +182,11 @@ fn a_provisional_allotment_lapses() {
     let share = lower_allotment(&mut rig, 2, (9, 9));
     assert_eq!((share.held, share.uncounted), ((1_001, 1_001), 0));
     let end = share.lapses_ms.unwrap();
-    assert!(share.allows(UsageAmount::one_object(1), end - 1) && !share.allows(UsageAmount::one_object(1), end));
-    assert!(!share.allows(UsageAmount::one_object(1), end - 60_000), "it was made by a clock that was ahead");
+    assert!(
+        share.allows_growth(UsageAmount::one_object(1), end - 1)
+            && !share.allows_growth(UsageAmount::one_object(1), end)
+    );
+    assert!(!share.allows_growth(UsageAmount::one_object(1), end - 60_000), "it was made by a clock that was ahead");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use cairn_storage_api::meta::command::CommandOutcome;
 use cairn_storage_base::types::{DiskId, MAX_CHUNKS_PER_BODY, UnixMillis};
 
-use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::stored::{PresenceFlag, StoredRepair};
@@ -39,10 +39,10 @@ impl CommandApplier<'_> {
         known_disks: &[DiskId],
         evidence: CopyEvidence,
     ) -> Result<(), MetaError> {
-        let key = self.keys.repair_entry(hash);
+        let key = self.keys.repair_entry_key(hash);
         let mut entry = StoredRepair { queued_ms: self.timestamp_ms, known: known_disks.to_vec() };
         if let Some(old) = self.overlay.load::<StoredRepair>(&key)? {
-            self.overlay.delete(self.keys.repair_order(old.queued_ms, hash));
+            self.overlay.delete(self.keys.repair_order_key(old.queued_ms, hash));
             entry.queued_ms = entry.queued_ms.max(old.queued_ms.saturating_add(1));
             if evidence == CopyEvidence::Reported && (known_disks.is_empty() || old.known.is_empty()) {
                 entry.known.clear();
@@ -51,9 +51,9 @@ impl CommandApplier<'_> {
                 entry.known.truncate(MAX_KNOWN_DISKS);
             }
         } else {
-            increase(&mut self.state.statistics.queued_repairs, 1);
+            add_saturating(&mut self.state.statistics.queued_repairs, 1);
         }
-        self.overlay.put(self.keys.repair_order(entry.queued_ms, hash), &PresenceFlag)?;
+        self.overlay.put(self.keys.repair_order_key(entry.queued_ms, hash), &PresenceFlag)?;
         self.overlay.put(key, &entry)
     }
 
@@ -61,12 +61,12 @@ impl CommandApplier<'_> {
     pub(super) fn finish_repairs(&mut self, repaired: &[([u8; 32], UnixMillis)]) -> ApplyResult<CommandOutcome> {
         require_valid(repaired.len() <= MAX_CHUNKS_PER_BODY)?;
         for (hash, seen_ms) in repaired {
-            let key = self.keys.repair_entry(hash);
+            let key = self.keys.repair_entry_key(hash);
             let Some(entry) = self.overlay.load::<StoredRepair>(&key)? else { continue };
             if entry.queued_ms <= *seen_ms {
-                self.overlay.delete(self.keys.repair_order(entry.queued_ms, hash));
+                self.overlay.delete(self.keys.repair_order_key(entry.queued_ms, hash));
                 self.overlay.delete(key);
-                decrease(&mut self.state.statistics.queued_repairs, 1);
+                subtract_saturating(&mut self.state.statistics.queued_repairs, 1);
             }
         }
         Ok(CommandOutcome::Done)

@@ -1,7 +1,7 @@
 use cairn_storage_api::meta::command::{Command, NewBody};
 use cairn_storage_api::meta::query::{Query, QueryResponse};
 use cairn_storage_api::meta::record::{ChunkEntry, RepairEntry};
-use cairn_storage_testing::fixtures::disk;
+use cairn_storage_testing::fixtures::disk_id;
 
 use super::*;
 use crate::check::check_invariants;
@@ -19,20 +19,20 @@ fn a_chunk_is_queued_once_at_its_latest_queue_time() {
     let mut rig = GroupRig::new();
     let add = |hashes: &[u8], known: &[u8]| Command::QueueRepair {
         hashes: hashes.iter().map(|hash| [*hash; 32]).collect(),
-        known: known.iter().map(|id| disk(*id)).collect(),
+        known: known.iter().map(|id| disk_id(*id)).collect(),
     };
-    rig.run(add(&[1, 2], &[7])).unwrap();
+    rig.apply_command(add(&[1, 2], &[7])).unwrap();
     rig.now += 10;
-    rig.run(add(&[3, 1], &[8, 7])).unwrap();
+    rig.apply_command(add(&[3, 1], &[8, 7])).unwrap();
     let entries = repair_queue(&rig);
     assert_eq!(entries.iter().map(|entry| entry.hash[0]).collect::<Vec<_>>(), [2, 1, 3]);
-    assert_eq!(entries[1].known, [disk(8), disk(7)]);
+    assert_eq!(entries[1].known, [disk_id(8), disk_id(7)]);
     assert_eq!(rig.statistics().queued_repairs, 3);
     check_invariants(&rig.store);
 
     let many = vec![[0; 32]; MAX_CHUNKS_PER_BODY + 1];
     assert_eq!(
-        rig.run(Command::QueueRepair { hashes: many, known: Vec::new() }),
+        rig.apply_command(Command::QueueRepair { hashes: many, known: Vec::new() }),
         Err(cairn_storage_api::meta::Rejection::Invalid)
     );
 }
@@ -41,16 +41,16 @@ fn a_chunk_is_queued_once_at_its_latest_queue_time() {
 fn a_finished_repair_does_not_clear_a_requeued_chunk() {
     let mut rig = GroupRig::new();
     let add = Command::QueueRepair { hashes: vec![[1; 32], [2; 32]], known: Vec::new() };
-    rig.run(add).unwrap();
+    rig.apply_command(add).unwrap();
     let seen: Vec<_> = repair_queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
     // Queued again before the clock moved on.
-    rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
-    rig.run(Command::FinishRepair { done: seen }).unwrap();
+    rig.apply_command(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
+    rig.apply_command(Command::FinishRepair { done: seen }).unwrap();
     let remaining = repair_queue(&rig);
     assert_eq!(remaining.iter().map(|entry| entry.hash[0]).collect::<Vec<_>>(), [1]);
     check_invariants(&rig.store);
     let done = remaining.iter().map(|entry| (entry.hash, entry.queued_ms)).chain([([9; 32], u64::MAX)]).collect();
-    rig.run(Command::FinishRepair { done }).unwrap();
+    rig.apply_command(Command::FinishRepair { done }).unwrap();
     assert_eq!(rig.statistics().queued_repairs, 0);
     check_invariants(&rig.store);
 }
@@ -63,10 +63,10 @@ fn only_an_empty_queue_is_reported_without_a_scan() {
         crate::GroupStore::open(open_db(dir.path()), cairn_storage_base::types::GroupId(1)).unwrap(),
     );
     let query_in_memory = |rig: &GroupRig| rig.store.query_in_memory(&Query::Repairs { limit: 100 }).unwrap();
-    rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
+    rig.apply_command(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
     assert_eq!(query_in_memory(&rig), None);
     let done = repair_queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
-    rig.run(Command::FinishRepair { done }).unwrap();
+    rig.apply_command(Command::FinishRepair { done }).unwrap();
     assert_eq!(query_in_memory(&rig), Some(QueryResponse::Repairs(Vec::new())));
 }
 
@@ -77,7 +77,7 @@ fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() 
         let body = NewBody::Chunks {
             id: rig.next_manifest_id(),
             chunks: vec![ChunkEntry::new([1; 32], 5)],
-            disks: vec![disk(1), disk(2), disk(3)],
+            disks: vec![disk_id(1), disk_id(2), disk_id(3)],
             acknowledged: vec![acknowledged],
             homes: vec![0b111],
             oldest_touch_age_ms: 0,
@@ -87,12 +87,16 @@ fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() 
         rig.put_object("k", body, 5).unwrap();
         repair_queue(rig).remove(0).known
     };
-    assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2)]);
+    assert_eq!(commit(&mut rig, 0b011), [disk_id(1), disk_id(2)]);
     // A damage report, followed by the scan of a disk that lists its copy.
-    for known in [Vec::new(), vec![disk(1)]] {
-        rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known }).unwrap();
+    for known in [Vec::new(), vec![disk_id(1)]] {
+        rig.apply_command(Command::QueueRepair { hashes: vec![[1; 32]], known }).unwrap();
         assert!(repair_queue(&rig)[0].known.is_empty());
     }
-    assert_eq!(commit(&mut rig, 0b110), [disk(2), disk(3)]);
-    assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2), disk(3)], "repeated writes do not clear the known disks");
+    assert_eq!(commit(&mut rig, 0b110), [disk_id(2), disk_id(3)]);
+    assert_eq!(
+        commit(&mut rig, 0b011),
+        [disk_id(1), disk_id(2), disk_id(3)],
+        "repeated writes do not clear the known disks"
+    );
 }

@@ -25,8 +25,9 @@ impl CommandApplier<'_> {
                 ..map.clone().into()
             }),
             RootCommand::ChangePressure(change) => {
-                let old: SpacePressure = self.overlay.load(&self.keys.pressure())?.unwrap_or_default();
-                self.overlay.put(self.keys.pressure(), &old.with_change(*change).ok_or(Rejection::Invalid)?)?;
+                let old: SpacePressure = self.overlay.load(&self.keys.space_pressure_key())?.unwrap_or_default();
+                self.overlay
+                    .put(self.keys.space_pressure_key(), &old.with_change(*change).ok_or(Rejection::Invalid)?)?;
                 Ok(CommandOutcome::Done)
             }
             RootCommand::AddUser { user } => self.add_user(user),
@@ -59,8 +60,8 @@ impl CommandApplier<'_> {
             RootCommand::PutPolicy { name, text } => self.put_policy(name, text),
             RootCommand::CreatePolicy { name, text } => self.create_policy(name, text),
             RootCommand::RemovePolicy { name } => self.remove_policy(name),
-            RootCommand::PutGroup { name } => self.put_group(name),
-            RootCommand::RemoveGroup { name } => self.remove_group(name),
+            RootCommand::PutGroup { name } => self.create_iam_group(name),
+            RootCommand::RemoveGroup { name } => self.remove_empty_iam_group(name),
             RootCommand::SetMember { group, user, member } => self.set_group_member(group, user, *member),
             RootCommand::Attach { holder, policy, attached, builtin } => {
                 self.set_policy_attached(holder, policy, *attached, *builtin)
@@ -155,7 +156,7 @@ impl CommandApplier<'_> {
         ];
         let root_id = old.as_ref().map(|old| old.id);
         let is_taken = holders.iter().any(|holder| holder.is_some() && *holder != root_id);
-        let additional_key: Option<AccessKey> = self.overlay.load(&self.keys.access_key(&new.access_key))?;
+        let additional_key: Option<AccessKey> = self.overlay.load(&self.keys.access_key_record(&new.access_key))?;
         if is_taken || additional_key.as_ref().is_some_and(|key| Some(key.user) != root_id) {
             return Err(Rejection::Exists.into());
         }

@@ -19,7 +19,7 @@ impl TestRootGroup {
     }
 
     fn run(&mut self, command: RootCommand) -> Result<CommandOutcome, Rejection> {
-        self.rig.run(Command::Root(command))
+        self.rig.apply_command(Command::Root(command))
     }
 
     fn add_user(&mut self, name: &str) -> UserId {
@@ -321,15 +321,15 @@ fn buckets_are_listed_by_name_for_one_owner_or_for_all() {
 #[test]
 fn root_and_metadata_groups_reject_requests_meant_for_the_other() {
     let mut root = TestRootGroup::new();
-    assert_eq!(root.rig.run(create_bucket_command(BucketId(1))), Err(Rejection::Invalid));
-    assert_eq!(root.rig.run(Command::Nothing), Ok(CommandOutcome::Done));
+    assert_eq!(root.rig.apply_command(create_bucket_command(BucketId(1))), Err(Rejection::Invalid));
+    assert_eq!(root.rig.apply_command(Command::Nothing), Ok(CommandOutcome::Done));
     assert_eq!(root.rig.query(Query::SealedBuckets), QueryResponse::Invalid);
     let set = Command::SetBucketSetting { bucket: BucketId(1), setting: BucketSetting::Acl, value: None };
-    assert_eq!(root.rig.run(set), Err(Rejection::Invalid));
+    assert_eq!(root.rig.apply_command(set), Err(Rejection::Invalid));
     assert_eq!(root.rig.query(Query::BucketSettings { bucket: BucketId(1) }), QueryResponse::Invalid);
     let mut other = GroupRig::new();
     let add = Command::Root(RootCommand::AddUser { user: test_user("ann") });
-    assert_eq!(other.run(add), Err(Rejection::Invalid));
+    assert_eq!(other.apply_command(add), Err(Rejection::Invalid));
     assert_eq!(other.query(Query::Map), QueryResponse::Invalid);
     assert_eq!(other.query(Query::UserTable { known: 0 }), QueryResponse::Invalid);
 }

@@ -8,7 +8,7 @@ use crate::testing::{GroupRig, chunk_hash, chunked_body};
 
 fn group_at_level_6() -> GroupRig {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     rig
 }
 
@@ -20,7 +20,7 @@ fn garbage_state(rig: &GroupRig) -> GarbageState {
 }
 
 fn run_garbage_command(rig: &mut GroupRig, command: GarbageCommand) -> CommandOutcome {
-    rig.run(Command::Garbage(command)).unwrap()
+    rig.apply_command(Command::Garbage(command)).unwrap()
 }
 
 fn pass_rounds(rig: &mut GroupRig, count: u64) {
@@ -44,12 +44,12 @@ fn is_referenced(rig: &GroupRig, id: ManifestId) -> bool {
 #[test]
 fn nothing_is_collected_early_or_stored_below_level_6() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[5]);
+    rig.put_chunked_object("k", &[5]);
     rig.delete_object("k").unwrap();
-    assert_eq!(rig.run(Command::Garbage(GarbageCommand::RequestRounds)), Err(Rejection::LevelTooLow));
+    assert_eq!(rig.apply_command(Command::Garbage(GarbageCommand::RequestRounds)), Err(Rejection::LevelTooLow));
     rig.collect_all_garbage(10, 0);
     rig.now -= 3_600_000;
-    rig.run(Command::Nothing).unwrap();
+    rig.apply_command(Command::Nothing).unwrap();
     let view = rig.store.view();
     assert!(view.load::<GarbageRounds>(&view.keys.garbage_rounds()).unwrap().is_none());
 }
@@ -58,8 +58,11 @@ fn nothing_is_collected_early_or_stored_below_level_6() {
 fn a_commit_in_the_old_format_is_fenced_too() {
     let mut rig = group_at_level_6();
     pass_rounds(&mut rig, MAX_COMMIT_AGE_ROUNDS);
-    rig.put_chunks("k", &[5]);
-    assert_eq!(rig.run(Command::Garbage(GarbageCommand::NextRound { current: 0 })), Err(Rejection::PreconditionFailed));
+    rig.put_chunked_object("k", &[5]);
+    assert_eq!(
+        rig.apply_command(Command::Garbage(GarbageCommand::NextRound { current: 0 })),
+        Err(Rejection::PreconditionFailed)
+    );
     pass_rounds(&mut rig, 1);
     let (body, size) = chunked_body(rig.next_manifest_id(), &[5]);
     assert_eq!(rig.put_object("k", body, size), Err(Rejection::TouchTooOld));
@@ -69,7 +72,7 @@ fn a_commit_in_the_old_format_is_fenced_too() {
 fn each_deletion_waits_its_rounds_whatever_the_clock_does() {
     for step_ms in [0, -60_000, -3_600_000, 86_400_000] {
         let mut rig = group_at_level_6();
-        let ids = ["old", "new"].map(|key| rig.put_chunks(key, &[5]));
+        let ids = ["old", "new"].map(|key| rig.put_chunked_object(key, &[5]));
         pass_rounds(&mut rig, REMOVAL_DELAY_ROUNDS);
         rig.now = rig.now.saturating_add_signed(step_ms);
         rig.delete_object("old").unwrap();
@@ -88,7 +91,7 @@ fn each_deletion_waits_its_rounds_whatever_the_clock_does() {
 #[test]
 fn a_hold_keeps_only_its_manifest_and_expires() {
     let mut rig = group_at_level_6();
-    let [read, other] = ["read", "other"].map(|key| rig.put_chunks(key, &[5]));
+    let [read, other] = ["read", "other"].map(|key| rig.put_chunked_object(key, &[5]));
     rig.delete_object("read").unwrap();
     rig.delete_object("other").unwrap();
     for _ in 0..5 {
@@ -103,7 +106,7 @@ fn a_hold_keeps_only_its_manifest_and_expires() {
 #[test]
 fn a_manifest_whose_last_hold_precedes_another_deletion_is_collected() {
     let mut rig = group_at_level_6();
-    let [read, other] = ["read", "other"].map(|key| rig.put_chunks(key, &[5]));
+    let [read, other] = ["read", "other"].map(|key| rig.put_chunked_object(key, &[5]));
     rig.delete_object("read").unwrap();
     rig.now += 10;
     run_garbage_command(&mut rig, GarbageCommand::Hold { manifests: vec![read] });
@@ -116,7 +119,7 @@ fn a_manifest_whose_last_hold_precedes_another_deletion_is_collected() {
 #[test]
 fn the_grace_time_counts_from_the_last_hold() {
     let mut rig = group_at_level_6();
-    let id = rig.put_chunks("k", &[5]);
+    let id = rig.put_chunked_object("k", &[5]);
     rig.delete_object("k").unwrap();
     rig.now += 900;
     run_garbage_command(&mut rig, GarbageCommand::Hold { manifests: vec![id] });
@@ -130,8 +133,9 @@ fn the_grace_time_counts_from_the_last_hold() {
 #[test]
 fn a_request_waits_for_a_backup() {
     let mut rig = group_at_level_6();
-    let id = rig.put_chunks("k", &[5]);
-    rig.run(Command::Backup(Box::new(BackupCommand::Hold { id: 1, lease_ms: 60_000, renew: false }))).unwrap();
+    let id = rig.put_chunked_object("k", &[5]);
+    rig.apply_command(Command::Backup(Box::new(BackupCommand::Hold { id: 1, lease_ms: 60_000, renew: false })))
+        .unwrap();
     rig.delete_object("k").unwrap();
     run_garbage_command(&mut rig, GarbageCommand::RequestCollection);
     collect_after(&mut rig, REMOVAL_DELAY_ROUNDS);
@@ -140,7 +144,7 @@ fn a_request_waits_for_a_backup() {
             && garbage_state(&rig).rounds.requested_ms.is_some()
             && !garbage_state(&rig).may_free_space()
     );
-    rig.run(Command::Backup(Box::new(BackupCommand::Release { id: 1 }))).unwrap();
+    rig.apply_command(Command::Backup(Box::new(BackupCommand::Release { id: 1 }))).unwrap();
     collect_after(&mut rig, 0);
     assert!(!is_referenced(&rig, id) && garbage_state(&rig).rounds.requested_ms.is_none());
 }

@@ -44,8 +44,10 @@ fn settings_are_set_replaced_and_removed_and_every_change_counts() {
 #[test]
 fn a_command_authorized_under_other_settings_changes_nothing() {
     let mut rig = GroupRig::with_bucket();
-    let with_epochs =
-        |rig: &mut GroupRig, command, epoch| CommandEnvelope { judged: vec![(BUCKET, epoch)], ..rig.envelope(command) };
+    let with_epochs = |rig: &mut GroupRig, command, epoch| CommandEnvelope {
+        judged: vec![(BUCKET, epoch)],
+        ..rig.next_envelope(command)
+    };
     let policy = |bytes: &'static [u8]| setting_command(BucketSetting::Policy, Some(bytes));
     let run = |rig: &mut GroupRig, command, epoch| {
         let envelope = with_epochs(rig, command, epoch);
@@ -67,7 +69,7 @@ fn a_command_authorized_under_other_settings_changes_nothing() {
     let unknown = BucketId(BUCKET.0 + 7);
     for (other, expected) in [(2, Ok(CommandOutcome::Done)), (1, Err(Rejection::SettingsChanged))] {
         let with_epochs = vec![(unknown, 9), (BUCKET, other)];
-        let envelope = CommandEnvelope { judged: with_epochs, ..rig.envelope(Command::Nothing) };
+        let envelope = CommandEnvelope { judged: with_epochs, ..rig.next_envelope(Command::Nothing) };
         assert_eq!(rig.apply(vec![envelope]), [expected]);
     }
     assert_eq!(
@@ -84,7 +86,7 @@ fn a_command_authorized_under_other_settings_changes_nothing() {
 fn a_change_that_is_sent_again_counts_once() {
     let mut rig = GroupRig::with_bucket();
     let [first, second] =
-        [b"one", b"two"].map(|bytes| rig.envelope(setting_command(BucketSetting::Policy, Some(bytes))));
+        [b"one", b"two"].map(|bytes| rig.next_envelope(setting_command(BucketSetting::Policy, Some(bytes))));
     for _ in 0..2 {
         assert_eq!(rig.apply(vec![first.clone()]), [Ok(CommandOutcome::Settings(1))]);
     }
@@ -107,11 +109,11 @@ fn a_value_is_bounded() {
 fn buckets_have_settings_of_their_own() {
     let mut rig = GroupRig::with_bucket();
     let next = BucketId(BUCKET.0 + 1);
-    assert_eq!(rig.run(set_setting_command(next)), Err(Rejection::UnknownBucket));
-    rig.run(create_bucket_command(next)).unwrap();
+    assert_eq!(rig.apply_command(set_setting_command(next)), Err(Rejection::UnknownBucket));
+    rig.apply_command(create_bucket_command(next)).unwrap();
     rig.set_setting(BucketSetting::Policy, Some(b"mine")).unwrap();
     assert_eq!(settings(&rig, next), (0, Vec::new()));
-    assert_eq!(rig.run(set_setting_command(next)), Ok(CommandOutcome::Settings(1)));
+    assert_eq!(rig.apply_command(set_setting_command(next)), Ok(CommandOutcome::Settings(1)));
     rig.set_setting(BucketSetting::Policy, None).unwrap();
     assert_eq!(settings(&rig, next), (1, vec![(BucketSetting::Policy, value(b"its"))]));
     check_invariants(&rig.store);
@@ -153,11 +155,14 @@ fn a_new_bucket_gets_its_initial_settings_and_an_existing_one_keeps_its_own() {
     };
     let set = vec![(BucketSetting::OwnershipControls, value(b"one")), (BucketSetting::Acl, value(b"acl"))];
     let other = BucketId(BUCKET.0 + 1);
-    assert!(matches!(rig.run(create_with(other, b"one")), Ok(CommandOutcome::Bucket(_))));
+    assert!(matches!(rig.apply_command(create_with(other, b"one")), Ok(CommandOutcome::Bucket(_))));
     assert_eq!(settings(&rig, other), (1, set.clone()));
-    assert!(matches!(rig.run(create_with(other, b"two")), Ok(CommandOutcome::Bucket(_))), "the bucket already exists");
+    assert!(
+        matches!(rig.apply_command(create_with(other, b"two")), Ok(CommandOutcome::Bucket(_))),
+        "the bucket already exists"
+    );
     assert_eq!(settings(&rig, other), (1, set));
-    assert!(matches!(rig.run(create_with(BUCKET, b"one")), Ok(CommandOutcome::Bucket(_))));
+    assert!(matches!(rig.apply_command(create_with(BUCKET, b"one")), Ok(CommandOutcome::Bucket(_))));
     assert_eq!(settings(&rig, BUCKET), (0, Vec::new()));
     check_invariants(&rig.store);
 }

@@ -6,7 +6,7 @@ use cairn_storage_api::meta::record::{BucketUsage, Quota, QuotaShare, QuotaShare
 use cairn_storage_base::types::{BucketId, UserId};
 
 use super::quota::INITIAL_COUNT_ROWS;
-use super::{ApplyResult, CommandApplier, decrease, increase};
+use super::{ApplyResult, CommandApplier, add_saturating, subtract_saturating};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::schema::DbKey;
@@ -60,7 +60,7 @@ impl CommandApplier<'_> {
         for bucket in self.list_buckets_owned_by(user)? {
             let usage: Option<BucketUsage> = self.overlay.load(&self.keys.bucket_usage(bucket))?;
             if usage.is_some_and(|usage| usage.quota == Quota::default()) {
-                self.put_usage(bucket, None)?;
+                self.put_usage_and_adjust_share(bucket, None)?;
             }
         }
         Ok(CommandOutcome::Share(None))
@@ -108,8 +108,8 @@ impl CommandApplier<'_> {
             change(&mut share.held.1, usage.bytes);
             change(&mut share.uncounted, u64::from(usage.counts_from.is_some()));
         };
-        apply_usage(old, decrease);
-        apply_usage(new, increase);
+        apply_usage(old, subtract_saturating);
+        apply_usage(new, add_saturating);
         self.overlay.put(db_key, &share)
     }
 }

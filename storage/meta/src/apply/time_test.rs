@@ -29,7 +29,7 @@ fn run_with_leader_time(
     stamped: UnixMillis,
     command: Command,
 ) -> Result<CommandOutcome, Rejection> {
-    let envelope = rig.envelope(command);
+    let envelope = rig.next_envelope(command);
     rig.apply_stamped(stamped, vec![envelope]).remove(0)
 }
 
@@ -81,7 +81,7 @@ fn correcting_fast_clocks_rejects_only_operations_in_flight() {
         rig.put_object(&format!("ahead {minutes}"), NewBody::Empty, 0).unwrap();
     }
     rig.now = real_now + 120 * MINUTE;
-    let in_flight = rig.envelope(put_command("k", NewBody::Empty, 0));
+    let in_flight = rig.next_envelope(put_command("k", NewBody::Empty, 0));
     rig.now += 20;
     assert_eq!(rig.apply(vec![in_flight]), [Err(Rejection::OperationTooOld)]);
     rig.put_object("k", NewBody::Empty, 0).unwrap();
@@ -92,7 +92,7 @@ fn correcting_fast_clocks_rejects_only_operations_in_flight() {
 #[test]
 fn an_operation_is_not_repeated_because_the_time_went_ahead_and_back() {
     let mut rig = GroupRig::with_bucket();
-    let first = rig.envelope(put_command("k", NewBody::Empty, 0));
+    let first = rig.next_envelope(put_command("k", NewBody::Empty, 0));
     let result_before = rig.apply(vec![first.clone()]);
     rig.delete_object("k").unwrap();
     for commands in 0..7 {
@@ -182,8 +182,8 @@ fn an_operator_can_reset_the_time_both_ways_in_every_group() {
 #[test]
 fn garbage_from_before_and_after_a_backward_clock_jump_is_collected() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("a", &[5]);
-    rig.put_chunks("b", &[5]);
+    rig.put_chunked_object("a", &[5]);
+    rig.put_chunked_object("b", &[5]);
     rig.now += 5 * HOUR;
     rig.delete_object("a").unwrap();
     rig.collect_all_garbage(10, 0);
@@ -205,17 +205,17 @@ fn a_longer_grace_period_applies_only_to_chunks_touched_since() {
         rig.put_object(key, body, size).map(drop)
     };
     let too_old = Err(Rejection::TouchTooOld);
-    rig.run(Command::SetGrace { grace_ms: 10 * MINUTE }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: 10 * MINUTE }).unwrap();
     assert_eq!(commit(&mut rig, "a", 5 * MINUTE), Ok(()));
     assert_eq!(commit(&mut rig, "b", 5 * MINUTE + 1), too_old, "a shorter one applies immediately");
-    rig.run(Command::SetGrace { grace_ms: DAY }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: DAY }).unwrap();
     assert_eq!(commit(&mut rig, "b", 5 * MINUTE + 1), too_old, "its chunks may have been dropped before");
     rig.now += 30 * MINUTE;
-    rig.run(Command::SetGrace { grace_ms: DAY }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: DAY }).unwrap();
     assert_eq!(commit(&mut rig, "b", 15 * MINUTE + 1), too_old);
     assert_eq!(commit(&mut rig, "b", 15 * MINUTE), Ok(()), "setting it again does not restart the ramp");
-    rig.run(Command::SetGrace { grace_ms: 20 * MINUTE }).unwrap();
-    rig.run(Command::SetGrace { grace_ms: DAY }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: 20 * MINUTE }).unwrap();
+    rig.apply_command(Command::SetGrace { grace_ms: DAY }).unwrap();
     assert_eq!(commit(&mut rig, "c", 10 * MINUTE + 1), too_old);
     assert_eq!(commit(&mut rig, "c", 10 * MINUTE), Ok(()));
     rig.now += 2 * DAY;
@@ -247,7 +247,7 @@ fn a_clock_that_leaps_ahead_ends_no_retention_however_many_commands_come() {
     let key = "k".to_owned();
     let version = record.version;
     let change = LockChange::Retention(Some(retention));
-    rig.run(Command::SetLock { bucket, key: key.clone(), version, change, bypass: false }).unwrap();
+    rig.apply_command(Command::SetLock { bucket, key: key.clone(), version, change, bypass: false }).unwrap();
     let delete = |rig: &mut GroupRig, stamp: UnixMillis| {
         let target =
             DeleteTarget { key: key.clone(), condition: WriteCondition::Always, modified_ms: None, size: None };
@@ -362,7 +362,7 @@ proptest! {
                         if let Command::PutObject { condition, .. } = &mut command {
                             *condition = WriteCondition::Absent;
                         }
-                        let envelope = rig.envelope(command);
+                        let envelope = rig.next_envelope(command);
                         sent.push((real_now, envelope.clone()));
                         envelope
                     }

@@ -10,7 +10,7 @@ use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, User
 
 use super::counter::subtract_or_zero;
 use super::objects::NewVersionFields;
-use super::{ApplyResult, CommandApplier, check_object_key, decrease, increase, require_valid};
+use super::{ApplyResult, CommandApplier, add_saturating, check_object_key, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::manifest;
 use crate::object_ref::ObjectRef;
@@ -56,7 +56,7 @@ impl CommandApplier<'_> {
         check_object_key(key)?;
         require_valid(attributes.has_valid_labels() && WriteCondition::from_upload_attributes(&attributes).is_ok())?;
         self.require_live_bucket(bucket)?;
-        let handle = self.keys.upload_handle(bucket, key.as_bytes(), upload);
+        let handle = self.keys.upload_initiation_time_key(bucket, key.as_bytes(), upload);
         if self.overlay.contains(&handle)? {
             return Err(Rejection::Exists.into());
         }
@@ -73,8 +73,8 @@ impl CommandApplier<'_> {
         let initiated_ms = self.timestamp_ms;
         let record = UploadRecord { id: upload, key: key.to_owned(), owner, initiated_ms, attributes, checksum };
         self.overlay.put(handle, &UploadHandle { initiated_ms })?;
-        self.overlay.put(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload), &record)?;
-        increase(&mut self.state.statistics.open_uploads, 1);
+        self.overlay.put(self.keys.upload_record_key(bucket, key.as_bytes(), initiated_ms, upload), &record)?;
+        add_saturating(&mut self.state.statistics.open_uploads, 1);
         Ok(CommandOutcome::Done)
     }
 
@@ -95,7 +95,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::TooManyUploads.into());
         }
         let outcome = create(self)?;
-        self.overlay.put(self.keys.upload_user(upload), &user)?;
+        self.overlay.put(self.keys.upload_user_key(upload), &user)?;
         self.overlay.put(self.keys.user_upload_count(user), &UploadCount(count.saturating_add(1)))?;
         Ok(outcome)
     }
@@ -131,8 +131,8 @@ impl CommandApplier<'_> {
         if let Some(old) = old {
             self.release_body(&old.body)?;
         }
-        self.adjust_usage(object, decrease, UsageAmount::from_bytes(old_size))?;
-        self.adjust_usage(object, increase, UsageAmount::from_bytes(size))?;
+        self.adjust_usage(object, subtract_saturating, UsageAmount::from_bytes(old_size))?;
+        self.adjust_usage(object, add_saturating, UsageAmount::from_bytes(size))?;
         let body = self.write_body(body, size)?;
         let modified_ms = self.timestamp_ms;
         let record = PartRecord { number, id, modified_ms, size, md5, checksum: checksum.clone(), body };
@@ -151,7 +151,7 @@ impl CommandApplier<'_> {
         let CompleteUploadArgs { upload, parts, manifest, size, etag, checksum, .. } = complete;
         require_valid(!parts.is_empty() && parts.len() <= MAX_PARTS)?;
         require_valid(parts.is_sorted_by(|one, next| one.number < next.number))?;
-        require_valid(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
+        require_valid(!self.overlay.contains(&self.keys.manifest_header_key(manifest))?)?;
         let versioning = self.require_live_bucket(object.bucket)?;
         let initiated_ms = self.require_open_upload(object, upload)?;
         let (entries, unlisted) = self.partition_listed_parts(upload, parts)?;
@@ -164,7 +164,7 @@ impl CommandApplier<'_> {
         let parts_bytes = unlisted.iter().fold(size, |sum, part| sum.saturating_add(part.size));
         self.check_quota_for_version(object, versioning, old.as_ref(), size, parts_bytes)?;
 
-        self.adjust_usage(object, decrease, UsageAmount::from_bytes(parts_bytes))?;
+        self.adjust_usage(object, subtract_saturating, UsageAmount::from_bytes(parts_bytes))?;
         for part in &unlisted {
             self.release_body(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
@@ -204,7 +204,7 @@ impl CommandApplier<'_> {
         self.require_live_bucket(object.bucket)?;
         let initiated_ms = self.require_open_upload(object, upload)?;
         for part in self.load_upload_parts(upload, usize::MAX)? {
-            self.adjust_usage(object, decrease, UsageAmount::from_bytes(part.size))?;
+            self.adjust_usage(object, subtract_saturating, UsageAmount::from_bytes(part.size))?;
             self.release_body(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
         }
@@ -219,7 +219,7 @@ impl CommandApplier<'_> {
         upload: UploadId,
     ) -> ApplyResult<UnixMillis> {
         let handle: Option<UploadHandle> =
-            self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
+            self.overlay.load(&self.keys.upload_initiation_time_key(bucket, key.as_bytes(), upload))?;
         Ok(handle.ok_or(Rejection::NoSuchUpload)?.initiated_ms)
     }
 
@@ -230,7 +230,7 @@ impl CommandApplier<'_> {
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
-        let db_key = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
+        let db_key = self.keys.upload_record_key(bucket, key.as_bytes(), initiated_ms, upload);
         self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("upload", &db_key.bytes))
     }
 
@@ -276,7 +276,7 @@ impl CommandApplier<'_> {
             self.overlay.put(self.keys.manifest_page(id, page_position), &PartPage(page.to_vec()))?;
         }
         let count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
-        self.write_manifest(id, &ManifestHeader::new(size, ManifestKind::Parts { count, index }))
+        self.write_new_manifest_header(id, &ManifestHeader::new(size, ManifestKind::Parts { count, index }))
     }
 
     /// Removes an upload's records. Its parts must already be deleted or owned by a manifest.
@@ -287,19 +287,19 @@ impl CommandApplier<'_> {
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
         let record = self.load_upload_record(ObjectRef::new(bucket, key), initiated_ms, upload)?;
-        self.overlay.delete(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload));
-        self.overlay.delete(self.keys.upload_handle(bucket, key.as_bytes(), upload));
+        self.overlay.delete(self.keys.upload_record_key(bucket, key.as_bytes(), initiated_ms, upload));
+        self.overlay.delete(self.keys.upload_initiation_time_key(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {
             self.overlay.put(self.keys.upload_count(bucket), &UploadCount(subtract_or_zero(count, 1)))?;
         }
-        if let Some(user) = self.overlay.load::<UserId>(&self.keys.upload_user(upload))? {
-            self.overlay.delete(self.keys.upload_user(upload));
+        if let Some(user) = self.overlay.load::<UserId>(&self.keys.upload_user_key(upload))? {
+            self.overlay.delete(self.keys.upload_user_key(upload));
             match self.count_user_uploads(user)? {
                 0 | 1 => self.overlay.delete(self.keys.user_upload_count(user)),
                 count => self.overlay.put(self.keys.user_upload_count(user), &UploadCount(count - 1))?,
             }
         }
-        decrease(&mut self.state.statistics.open_uploads, 1);
+        subtract_saturating(&mut self.state.statistics.open_uploads, 1);
         Ok(record)
     }
 

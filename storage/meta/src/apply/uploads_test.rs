@@ -46,10 +46,10 @@ fn a_part_is_refused_without_its_upload_or_out_of_bounds() {
     let mut rig = GroupRig::with_bucket();
     let upload = rig.start_upload("k");
     let id = rig.next_manifest_id();
-    assert_eq!(rig.run(put_part_command("other", upload, 1, id, &[5])), Err(Rejection::NoSuchUpload));
-    assert_eq!(rig.run(put_part_command("k", UploadId([1; 16]), 1, id, &[5])), Err(Rejection::NoSuchUpload));
-    assert_eq!(rig.run(put_part_command("k", upload, 0, id, &[5])), Err(Rejection::Invalid));
-    assert_eq!(rig.run(put_part_command("k", upload, 10_001, id, &[5])), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(put_part_command("other", upload, 1, id, &[5])), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.apply_command(put_part_command("k", UploadId([1; 16]), 1, id, &[5])), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.apply_command(put_part_command("k", upload, 0, id, &[5])), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(put_part_command("k", upload, 10_001, id, &[5])), Err(Rejection::Invalid));
     let with_body = |body| {
         let mut command = put_part_command("k", upload, 1, id, &[5]);
         if let Command::PutPart { body: slot, .. } = &mut command {
@@ -58,18 +58,18 @@ fn a_part_is_refused_without_its_upload_or_out_of_bounds() {
         command
     };
     let inline = NewBody::Inline { id, bytes: vec![0; 5].into() };
-    assert_eq!(rig.run(with_body(inline)), Err(Rejection::Invalid));
+    assert_eq!(rig.apply_command(with_body(inline)), Err(Rejection::Invalid));
     let (other, _) = chunked_body(ManifestId([3; 16]), &[5]);
-    assert_eq!(rig.run(with_body(other)), Err(Rejection::Invalid), "the id differs from the body's");
-    assert!(rig.run(put_part_command("k", upload, 1, id, &[5])).is_ok());
-    assert_eq!(rig.run(create_upload_command("k", upload)), Err(Rejection::Exists));
+    assert_eq!(rig.apply_command(with_body(other)), Err(Rejection::Invalid), "the id differs from the body's");
+    assert!(rig.apply_command(put_part_command("k", upload, 1, id, &[5])).is_ok());
+    assert_eq!(rig.apply_command(create_upload_command("k", upload)), Err(Rejection::Exists));
     check_invariants(&rig.store);
 }
 
 #[test]
 fn complete_takes_over_the_listed_parts_and_releases_the_others() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[1]);
+    rig.put_chunked_object("k", &[1]);
     let upload = rig.start_upload("k");
     let first = rig.upload_part("k", upload, 1, &[5, 6]);
     rig.upload_part("k", upload, 2, &[9]);
@@ -125,7 +125,7 @@ fn a_condition_that_fails_at_complete_leaves_the_upload_open() {
     if let Command::CompleteUpload { condition, .. } = &mut command {
         *condition = WriteCondition::Absent;
     }
-    assert_eq!(rig.run(command), Err(Rejection::PreconditionFailed));
+    assert_eq!(rig.apply_command(command), Err(Rejection::PreconditionFailed));
     assert!(matches!(upload_state(&rig, "k", upload), UploadState::Open(_)));
     check_invariants(&rig.store);
 }
@@ -152,7 +152,7 @@ fn the_initiator_is_kept_until_the_upload_completes() {
     let Command::CreateUpload { attributes, .. } = &mut create else { panic!() };
     attributes.set_label(VersionLabel::Acl, Some(Bytes::from_static(b"acl")));
     attributes.set_label(VersionLabel::Initiator, Some(Bytes::from_static(b"who")));
-    rig.run(create).unwrap();
+    rig.apply_command(create).unwrap();
     let UploadState::Open(open) = upload_state(&rig, "k", upload) else { panic!() };
     assert_eq!(open.attributes.label(VersionLabel::Initiator), Some(&Bytes::from_static(b"who")));
     let part = rig.upload_part("k", upload, 1, &[5]);
@@ -165,13 +165,13 @@ fn create_upload_if(rig: &mut GroupRig, label: Option<Bytes>) -> Result<UploadId
     let mut create = create_upload_command("k", upload);
     let Command::CreateUpload { attributes, .. } = &mut create else { panic!() };
     attributes.set_label(VersionLabel::Condition, label);
-    rig.run(create).map(|_| upload)
+    rig.apply_command(create).map(|_| upload)
 }
 
 #[test]
 fn the_condition_of_an_upload_is_evaluated_at_completion() {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     let [first, second] = [(); 2].map(|()| create_upload_if(&mut rig, WriteCondition::Absent.to_label()).unwrap());
     let [first_part, second_part] = [first, second].map(|upload| rig.upload_part("k", upload, 1, &[5]));
     let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", first, vec![first_part], 5) else { panic!() };
@@ -187,9 +187,9 @@ fn the_condition_of_an_upload_is_evaluated_at_completion() {
 #[test]
 fn the_condition_of_an_upload_needs_level_7_and_a_known_format() {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     assert!(create_upload_if(&mut rig, WriteCondition::Absent.to_label()).is_err());
-    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     assert_eq!(create_upload_if(&mut rig, Some(Bytes::from_static(&[2, 1]))), Err(Rejection::Invalid));
     assert!(create_upload_if(&mut rig, Some(Bytes::from_static(&[1, 1]))).is_ok());
 }
@@ -202,8 +202,8 @@ fn abort_releases_all_parts() {
         rig.upload_part("k", upload, number, &[5]);
     }
     let abort = Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload };
-    assert_eq!(rig.run(abort.clone()), Ok(CommandOutcome::Done));
-    assert_eq!(rig.run(abort), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.apply_command(abort.clone()), Ok(CommandOutcome::Done));
+    assert_eq!(rig.apply_command(abort), Err(Rejection::NoSuchUpload));
     assert_eq!(upload_state(&rig, "k", upload), UploadState::Unknown);
     let statistics = rig.statistics();
     assert_eq!((statistics.open_uploads, statistics.garbage_manifests), (0, 5));
@@ -239,7 +239,7 @@ fn a_multipart_object_gets_the_default_retention_in_force_at_completion() {
         if let Command::CreateUpload { attributes, .. } = &mut create {
             attributes.set_label(VersionLabel::Lock, VersionLock { legal_hold: None, retention: explicit }.encode());
         }
-        rig.run(create).unwrap();
+        rig.apply_command(create).unwrap();
         rig.now += 5_000;
         let part = rig.upload_part("k", upload, 1, &[5]);
         rig.set_setting(BucketSetting::ObjectLock, Some(&BucketObjectLock { default }.encode())).unwrap();
@@ -272,20 +272,20 @@ fn the_uploads_of_a_user_are_bounded_until_one_is_closed() {
     };
     let abort = |upload| Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload };
     let uncounted = rig.start_upload("k");
-    rig.run(create_by_user(9, 101, 0)).unwrap();
+    rig.apply_command(create_by_user(9, 101, 0)).unwrap();
     assert_eq!(
-        rig.run(create_by_user(9, 102, 2)),
+        rig.apply_command(create_by_user(9, 102, 2)),
         Err(Rejection::LimitExceeded),
         "an upload rejected by the bucket's limit does not count"
     );
-    rig.run(create_by_user(9, 102, 0)).unwrap();
-    rig.run(abort(uncounted)).unwrap();
-    assert_eq!(rig.run(create_by_user(9, 103, 0)), Err(Rejection::TooManyUploads));
-    rig.run(create_by_user(8, 104, 0)).unwrap();
-    rig.run(abort(UploadId([101; 16]))).unwrap();
-    rig.run(create_by_user(9, 103, 0)).unwrap();
+    rig.apply_command(create_by_user(9, 102, 0)).unwrap();
+    rig.apply_command(abort(uncounted)).unwrap();
+    assert_eq!(rig.apply_command(create_by_user(9, 103, 0)), Err(Rejection::TooManyUploads));
+    rig.apply_command(create_by_user(8, 104, 0)).unwrap();
+    rig.apply_command(abort(UploadId([101; 16]))).unwrap();
+    rig.apply_command(create_by_user(9, 103, 0)).unwrap();
     check_invariants(&rig.store);
-    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
-    rig.run(Command::PurgeBucket { bucket: BUCKET, limit: 100 }).unwrap();
+    rig.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
+    rig.apply_command(Command::PurgeBucket { bucket: BUCKET, limit: 100 }).unwrap();
     check_invariants(&rig.store);
 }

@@ -17,7 +17,7 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{BucketId, UserId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::{ApplyFailure, ApplyResult, CommandApplier, decrease, require_valid};
+use super::{ApplyFailure, ApplyResult, CommandApplier, require_valid, subtract_saturating};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
@@ -119,7 +119,7 @@ impl CommandApplier<'_> {
             }
         }
         if old.null && db_key.cf == MetaCf::Versions {
-            self.overlay.delete(self.keys.null_version(bucket, object.key.as_bytes()));
+            self.overlay.delete(self.keys.null_version_id_key(bucket, object.key.as_bytes()));
         }
         let was_current = db_key.cf == MetaCf::Current;
         let is_saved = was_current && self.save_history_before_replace(object, true)?;
@@ -147,7 +147,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         self.require_live_bucket(object.bucket)?;
         require_valid(self.overlay.contains(&self.keys.setting(object.bucket, BucketSetting::ObjectLock))?)?;
-        let (db_key, mut record) = self.load_version(object, version)?.ok_or(Rejection::SourceChanged)?;
+        let (db_key, mut record) = self.load_non_marker_version(object, version)?.ok_or(Rejection::SourceChanged)?;
         let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
         match change {
             LockChange::LegalHold(legal_hold) => lock.legal_hold = Some(legal_hold),
@@ -283,7 +283,7 @@ impl CommandApplier<'_> {
             self.save_history_before_replace(object, false)?;
             self.record_write_activity(object.bucket)?;
             if newest.null {
-                self.overlay.delete(self.keys.null_version(object.bucket, object.key.as_bytes()));
+                self.overlay.delete(self.keys.null_version_id_key(object.bucket, object.key.as_bytes()));
             }
             self.overlay.move_value(DbKey { cf: MetaCf::Versions, bytes: key }, current_key)?;
         }
@@ -292,7 +292,7 @@ impl CommandApplier<'_> {
 
     /// Drops an object's noncurrent null version, if any.
     fn remove_null_version(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
-        let pointer = self.keys.null_version(object.bucket, object.key.as_bytes());
+        let pointer = self.keys.null_version_id_key(object.bucket, object.key.as_bytes());
         let Some(version) = self.overlay.load::<VersionId>(&pointer)? else { return Ok(()) };
         let db_key = self.noncurrent_version_key(object, version);
         let old: VersionHead =
@@ -304,7 +304,7 @@ impl CommandApplier<'_> {
 
     fn record_null_version(&mut self, object: ObjectRef<'_>, version: VersionId, null: bool) -> Result<(), MetaError> {
         match null {
-            true => self.overlay.put(self.keys.null_version(object.bucket, object.key.as_bytes()), &version),
+            true => self.overlay.put(self.keys.null_version_id_key(object.bucket, object.key.as_bytes()), &version),
             false => Ok(()),
         }
     }
@@ -318,8 +318,8 @@ impl CommandApplier<'_> {
         is_saved: bool,
     ) -> Result<(), MetaError> {
         if !old.is_delete_marker() {
-            decrease(&mut self.state.statistics.objects, 1);
-            decrease(&mut self.state.statistics.object_bytes, old.size);
+            subtract_saturating(&mut self.state.statistics.objects, 1);
+            subtract_saturating(&mut self.state.statistics.object_bytes, old.size);
         }
         self.account_for_content(object, HoldChange::Release, HeldContent::for_version(old))?;
         if is_saved { Ok(()) } else { self.release_content_reference(&old.body, old.annotations) }

@@ -21,7 +21,7 @@ fn delete(rig: &mut GroupRig, selector: VersionSelector) -> DeleteOutcome {
         targets: vec![(target, selector)],
         bypass: false,
     };
-    let deletion = match rig.run(command) {
+    let deletion = match rig.apply_command(command) {
         Ok(CommandOutcome::Deletions(mut deletions)) => deletions.remove(0).unwrap(),
         other => panic!("{other:?}"),
     };
@@ -68,7 +68,7 @@ fn a_delete_hides_the_key_and_removing_the_marker_brings_it_back() {
     let DeleteOutcome::Marked { version, null: false } = delete(&mut rig, VersionSelector::Current) else { panic!() };
     assert_eq!((current_size(&rig), rig.list_keys()), (None, Vec::new()));
     assert_eq!(list_versions(&rig), [(None, false), (Some(2), false), (Some(1), false)]);
-    assert_eq!(rig.run(Command::SealBucket { bucket: BUCKET }), Err(Rejection::BucketNotEmpty));
+    assert_eq!(rig.apply_command(Command::SealBucket { bucket: BUCKET }), Err(Rejection::BucketNotEmpty));
     assert_eq!(
         delete(&mut rig, VersionSelector::Id(version)),
         DeleteOutcome::Removed { version, null: false, marker: true }
@@ -89,7 +89,7 @@ fn removing_the_current_version_promotes_the_previous_one() {
         assert_eq!(current_size(&rig), left);
     }
     assert_eq!((list_versions(&rig), rig.statistics().objects), (Vec::new(), 0));
-    assert!(rig.run(Command::SealBucket { bucket: BUCKET }).is_ok());
+    assert!(rig.apply_command(Command::SealBucket { bucket: BUCKET }).is_ok());
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn ten_thousand_delete_markers_of_one_key_are_deleted_at_a_linear_cost() {
     };
     let mut markers = Vec::new();
     for _ in 0..10 {
-        let envelopes = (0..1000).map(|_| rig.envelope(run(VersionSelector::Current))).collect();
+        let envelopes = (0..1000).map(|_| rig.next_envelope(run(VersionSelector::Current))).collect();
         for outcome in rig.apply(envelopes) {
             let Ok(CommandOutcome::Deletions(deletions)) = outcome else { panic!() };
             let Ok(DeleteOutcome::Marked { version, .. }) = deletions[0] else { panic!() };
@@ -135,7 +135,7 @@ fn ten_thousand_delete_markers_of_one_key_are_deleted_at_a_linear_cost() {
     let cost = crate::testing::count_key_comparisons(|| {
         for markers in markers.chunks(1000) {
             let targets = markers.iter().map(|version| (target.clone(), VersionSelector::Id(*version))).collect();
-            let result = rig.run(Command::DeleteVersions { bucket, owner, targets, bypass: false });
+            let result = rig.apply_command(Command::DeleteVersions { bucket, owner, targets, bypass: false });
             let Ok(CommandOutcome::Deletions(deletions)) = result else { panic!() };
             assert!(
                 deletions.iter().all(|deletion| matches!(deletion, Ok(DeleteOutcome::Removed { marker: true, .. })))
@@ -181,7 +181,7 @@ fn a_locked_version_cannot_be_deleted_but_can_be_hidden() {
     let (record, _) = rig.read_object("k", ByteSelection::Nothing, 1).unwrap();
     let version = record.version;
     let lock = |rig: &mut GroupRig, change, bypass| {
-        rig.run(Command::SetLock { bucket: BUCKET, key: "k".to_owned(), version, change, bypass })
+        rig.apply_command(Command::SetLock { bucket: BUCKET, key: "k".to_owned(), version, change, bypass })
     };
     let until = |rig: &GroupRig, mode, ms| LockChange::Retention(Some(Retention { mode, until_ms: rig.now + ms }));
     let remove = |rig: &mut GroupRig, bypass| {
@@ -190,7 +190,7 @@ fn a_locked_version_cannot_be_deleted_but_can_be_hidden() {
         let targets =
             vec![(DeleteTarget { key, condition, modified_ms: None, size: None }, VersionSelector::Id(version))];
         let command = Command::DeleteVersions { bucket: BUCKET, owner: UserId::default(), targets, bypass };
-        let Ok(CommandOutcome::Deletions(mut deletions)) = rig.run(command) else { panic!() };
+        let Ok(CommandOutcome::Deletions(mut deletions)) = rig.apply_command(command) else { panic!() };
         deletions.remove(0)
     };
     let governed = until(&rig, LockMode::Governance, 60_000);
@@ -236,7 +236,8 @@ fn expiration_by_tags_requires_the_tags_to_be_unchanged() {
             DeleteTarget { key: key.clone(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let owner = UserId::default();
         let targets = vec![(target, VersionSelector::Current, tags.clone())];
-        let Ok(CommandOutcome::Deletions(mut deletions)) = rig.run(Command::ExpireVersions { bucket, owner, targets })
+        let Ok(CommandOutcome::Deletions(mut deletions)) =
+            rig.apply_command(Command::ExpireVersions { bucket, owner, targets })
         else {
             panic!()
         };
@@ -246,7 +247,7 @@ fn expiration_by_tags_requires_the_tags_to_be_unchanged() {
     let label = VersionLabel::Tags;
     let expected = None;
     let value = tags.clone();
-    rig.run(Command::SetLabel { bucket, key: key.clone(), version, label, expected, value }).unwrap();
+    rig.apply_command(Command::SetLabel { bucket, key: key.clone(), version, label, expected, value }).unwrap();
     assert_eq!(expire(&mut rig, &None), Err(Rejection::PreconditionFailed));
     assert_eq!(current_size(&rig), Some(1));
     assert!(matches!(expire(&mut rig, &tags), Ok(DeleteOutcome::Marked { .. })));
@@ -280,7 +281,7 @@ fn a_key_is_read_and_listed_without_stepping_over_its_versions() {
         bypass: false,
     };
     for _ in 0..10 {
-        let envelopes = (0..1000).map(|_| rig.envelope(hide())).collect();
+        let envelopes = (0..1000).map(|_| rig.next_envelope(hide())).collect();
         assert!(rig.apply(envelopes).iter().all(|outcome| matches!(outcome, Ok(CommandOutcome::Deletions(_)))));
     }
     rig.put_bytes("k", b"1");

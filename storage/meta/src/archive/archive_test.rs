@@ -20,11 +20,11 @@ use crate::testing::{
 const MINUTE_MS: u64 = 60 * 1000;
 
 fn run_backup_command(rig: &mut GroupRig, command: BackupCommand) -> Result<(), Rejection> {
-    rig.run(Command::Backup(Box::new(command))).map(drop)
+    rig.apply_command(Command::Backup(Box::new(command))).map(drop)
 }
 
 fn raise_to_level_4(mut rig: GroupRig) -> GroupRig {
-    rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
     rig
 }
 
@@ -76,7 +76,7 @@ fn copy_and_append(rig: &mut GroupRig, source: &str, key: &str) -> ManifestId {
         UserId([9; 16]),
         rig.next_manifest_id(),
     );
-    rig.run(copy).unwrap();
+    rig.apply_command(copy).unwrap();
     let id = rig.next_manifest_id();
     let append = Command::AppendObject {
         bucket: BUCKET,
@@ -91,7 +91,7 @@ fn copy_and_append(rig: &mut GroupRig, source: &str, key: &str) -> ManifestId {
         etag: crate::testing::etag(1),
         checksum: None,
     };
-    rig.run(append).unwrap();
+    rig.apply_command(append).unwrap();
     id
 }
 
@@ -99,27 +99,27 @@ fn copy_and_append(rig: &mut GroupRig, source: &str, key: &str) -> ManifestId {
 fn populated_group() -> (GroupRig, BTreeSet<[u8; 32]>) {
     let mut rig = raise_to_level_4(GroupRig::with_bucket());
     let mut needed = BTreeSet::new();
-    rig.put_chunks("deleted", &[5, 6]);
+    rig.put_chunked_object("deleted", &[5, 6]);
     put_parts(&mut rig, "deleted parts", 11);
     needed.extend(put_parts(&mut rig, "shared parts", 3));
     needed.insert(chunk_hash(copy_and_append(&mut rig, "shared parts", "appended"), 0));
     needed.extend(put_parts(&mut rig, "parts", 2));
     put_parts(&mut rig, "half collected", 6);
     rig.delete_object("half collected").unwrap();
-    rig.run(Command::CollectGarbage { limit: 2, grace_ms: 0 }).unwrap();
+    rig.apply_command(Command::CollectGarbage { limit: 2, grace_ms: 0 }).unwrap();
     for key in ["deleted", "deleted parts", "shared parts"] {
         rig.delete_object(key).unwrap();
     }
 
     rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
-    let long = rig.put_chunks("long", &[7; 9_000]);
+    let long = rig.put_chunked_object("long", &[7; 9_000]);
     needed.extend((0..9_000).map(|place| chunk_hash(long, place)));
     rig.put_bytes("long", b"a newer version");
     rig.put_bytes("hidden", b"behind a marker");
     rig.delete_object("hidden").unwrap();
     let upload = rig.start_upload("open");
     needed.insert(chunk_hash(rig.upload_part("open", upload, 1, &[8]).id, 0));
-    rig.run(Command::QueueRepair { hashes: vec![chunk_hash(long, 0)], known: Vec::new() }).unwrap();
+    rig.apply_command(Command::QueueRepair { hashes: vec![chunk_hash(long, 0)], known: Vec::new() }).unwrap();
     (rig, needed)
 }
 
@@ -129,11 +129,11 @@ fn a_loaded_chunk_is_awaited_until_it_arrives_or_a_client_writes_it() {
     use cairn_storage_api::meta::query::{Query, QueryResponse};
 
     let mut source = raise_to_level_4(GroupRig::with_bucket());
-    let loaded = source.put_chunks("loaded", &[5, 6, 7]);
+    let loaded = source.put_chunked_object("loaded", &[5, 6, 7]);
     let dir = tempfile::tempdir().unwrap();
     let mut rig = new_cluster(&dir, source.store.group());
     assert_eq!(run_backup_command(&mut rig, BackupCommand::TrackAwaitedChunks), Err(Rejection::LevelTooLow));
-    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     run_backup_command(&mut rig, BackupCommand::TrackAwaitedChunks).unwrap();
     restore(&mut rig, &export_frames(&source));
     let hashes = [chunk_hash(loaded, 0), chunk_hash(loaded, 1), chunk_hash(loaded, 2), [0; 32]];
@@ -188,13 +188,13 @@ fn an_export_lists_exactly_the_needed_chunks_and_ignores_later_changes() {
     let mut scanner = ChunkScanner::default();
     let mut listed = BTreeSet::new();
     for frame in &frames {
-        assert!(scanner.finish().is_err() && frame.len() < 2 * crate::TARGET_FRAME_LEN);
-        assert_eq!(scanner.push(frame).unwrap(), list_frame_chunks(frame).unwrap());
+        assert!(scanner.require_last_frame_seen().is_err() && frame.len() < 2 * crate::TARGET_FRAME_LEN);
+        assert_eq!(scanner.verify_frame_and_list_chunks(frame).unwrap(), list_frame_chunks(frame).unwrap());
         listed.extend(list_frame_chunks(frame).unwrap().iter().map(|chunk| chunk.hash));
     }
-    scanner.finish().unwrap();
+    scanner.require_last_frame_seen().unwrap();
     assert_eq!(listed, needed);
-    assert!(ChunkScanner::default().push(&frames[1]).is_err());
+    assert!(ChunkScanner::default().verify_frame_and_list_chunks(&frames[1]).is_err());
 
     let other = GroupStore::open(rig.store.db.clone(), rig.store.group()).unwrap();
     let reader = other.export_reader();
@@ -206,11 +206,11 @@ fn an_export_lists_exactly_the_needed_chunks_and_ignores_later_changes() {
 #[test]
 fn a_loaded_group_equals_the_old_one_after_collection_and_issues_greater_versions() {
     let (mut old, needed) = populated_group();
-    old.run(Command::Listen { buckets: vec![BUCKET] }).unwrap();
+    old.apply_command(Command::Listen { buckets: vec![BUCKET] }).unwrap();
     run_backup_command(&mut old, BackupCommand::Hold { id: 1, lease_ms: 1, renew: false }).unwrap();
     let dir = TempDir::new().unwrap();
     let mut new = new_cluster(&dir, old.store.group());
-    new.run(Command::SetGrace { grace_ms: 5 }).unwrap();
+    new.apply_command(Command::SetGrace { grace_ms: 5 }).unwrap();
     restore(&mut new, &export_frames(&old));
     assert_eq!(check_invariants(&new.store), needed.len());
 
@@ -251,11 +251,13 @@ fn a_loaded_root_group_keeps_its_users_and_never_reuses_a_bucket_id() {
     let user = UserRecord { display_name: text("Anna"), ..UserRecord::new(owner, "anna", "AK", "secret") };
     let reserve = |rig: &mut GroupRig, name: &str| {
         let command = RootCommand::ReserveBucket { name: text(name), owner, region: text("r"), group: GroupId(1) };
-        let Ok(CommandOutcome::Directory(entry)) = rig.run(Command::Root(command)) else { panic!("not reserved") };
+        let Ok(CommandOutcome::Directory(entry)) = rig.apply_command(Command::Root(command)) else {
+            panic!("not reserved")
+        };
         entry.id
     };
     old.now += 3 * MINUTE_MS;
-    old.run(Command::Root(RootCommand::AddUser { user })).unwrap();
+    old.apply_command(Command::Root(RootCommand::AddUser { user })).unwrap();
     assert_eq!(run_backup_command(&mut old, BackupCommand::BeginLoad), Err(Rejection::InUse));
     assert_eq!(reserve(&mut old, "first"), BucketId(1));
 
@@ -299,14 +301,14 @@ fn a_load_takes_only_a_whole_stream_in_order_into_an_unused_group() {
 
     new.store = GroupStore::open(new.store.db.clone(), new.store.group()).unwrap();
     for command in [create_bucket_command(BucketId(8)), Command::CollectGarbage { limit: 10, grace_ms: 0 }] {
-        assert_eq!(new.run(command), Err(Rejection::InUse));
+        assert_eq!(new.apply_command(command), Err(Rejection::InUse));
     }
     restore(&mut new, &frames);
     check_invariants(&new.store);
     assert_eq!(run_backup_command(&mut new, BackupCommand::FinishLoad), Ok(()));
     assert_eq!(run_backup_command(&mut new, BackupCommand::BeginLoad), Err(Rejection::InUse));
     assert_eq!(load_frame(&mut new, &frames[0]), Err(Rejection::InUse));
-    new.run(create_bucket_command(BucketId(8))).unwrap();
+    new.apply_command(create_bucket_command(BucketId(8))).unwrap();
 }
 
 #[test]
@@ -334,7 +336,7 @@ fn a_hold_stops_collection_until_it_is_released_or_lapses_for_good() {
     let mut rig = raise_to_level_4(GroupRig::with_bucket());
     let hold = |id, renew| BackupCommand::Hold { id, lease_ms: 5 * MINUTE_MS, renew };
     let garbage_after_collection = |rig: &mut GroupRig| {
-        rig.put_chunks("key", &[5]);
+        rig.put_chunked_object("key", &[5]);
         rig.delete_object("key").unwrap();
         rig.collect_all_garbage(100, 0);
         rig.statistics().garbage_manifests
@@ -383,7 +385,7 @@ fn only_a_backup_that_still_holds_the_root_group_is_recorded_as_completed() {
 fn the_most_recently_used_destinations_are_remembered() {
     let dir = TempDir::new().unwrap();
     let mut root = new_cluster(&dir, ROOT_GROUP);
-    root.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+    root.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
     for number in (0..MAX_BACKUP_DESTINATIONS).chain([0, MAX_BACKUP_DESTINATIONS]) {
         let name = number.to_string();
         let location = *blake3::hash(name.as_bytes()).as_bytes();
@@ -429,20 +431,20 @@ fn the_usage_in_a_backup_of_level_4_is_counted_again_at_level_5() {
     };
     let mut old = raise_to_level_4(GroupRig::with_bucket());
     let quota = Quota { bytes: Some(250), objects: None };
-    old.run(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
-    old.put_chunks("key", &[100]);
+    old.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
+    old.put_chunked_object("key", &[100]);
     let name = "kept".to_owned();
     let kind = SnapshotKind::Manual;
     let snapshot =
         HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms: None };
-    old.run(Command::History(Box::new(snapshot))).unwrap();
+    old.apply_command(Command::History(Box::new(snapshot))).unwrap();
     let copy = crate::testing::copy_object_command(
         ("key", current_version(&old, "key")),
         "key",
         UserId([9; 16]),
         old.next_manifest_id(),
     );
-    old.run(copy).unwrap();
+    old.apply_command(copy).unwrap();
     assert_eq!(used(&old), (quota, 200));
 
     let frames = export_frames(&old).into_iter().map(|frame| BackupCommand::Load { frame: frame.into() });
@@ -455,7 +457,7 @@ fn the_usage_in_a_backup_of_level_4_is_counted_again_at_level_5() {
         let mut commands = steps.clone();
         commands.insert(position, Command::SetLevel { level: ClusterLevel::V5 });
         for command in commands {
-            new.run(command).unwrap();
+            new.apply_command(command).unwrap();
         }
         assert_eq!(used(&new), (quota, 100), "position {position}");
         check_invariants(&new.store);

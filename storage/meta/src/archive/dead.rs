@@ -35,7 +35,7 @@ impl DeadHolderCounts {
     fn fill_window(&mut self, view: &StateView<'_>, start: ManifestId) -> Result<(), MetaError> {
         view.scan(&view.keys.garbage_between(0, UnixMillis::MAX), usize::MAX, |key, _| {
             let (_, id) = parse_time_and_id(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
-            let header: ManifestHeader = view.load_required(&view.keys.manifest(ManifestId(id)))?;
+            let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(ManifestId(id)))?;
             if header.kind == ManifestKind::Chunks {
                 return Ok(());
             }

@@ -70,7 +70,7 @@ struct ManifestExporter {
 }
 
 impl ManifestExporter {
-    fn push(
+    fn export_row_if_live(
         &mut self,
         view: &StateView<'_>,
         key: &[u8],
@@ -106,7 +106,7 @@ impl ManifestExporter {
 
     fn push_header(&self, view: &StateView<'_>, out: &mut FrameRecords) -> Result<(), MetaError> {
         if let Some((id, header)) = &self.current {
-            out.push(MetaCf::Manifests, &view.keys.manifest(*id).bytes, &stored::encode(header)?);
+            out.push(MetaCf::Manifests, &view.keys.manifest_header_key(*id).bytes, &stored::encode(header)?);
         }
         Ok(())
     }
@@ -142,14 +142,14 @@ impl ExportReader<'_> {
             FrameContent::Records(out.records)
         };
         let frame = BackupFrame { schema: SCHEMA_VERSION, group: self.group, after: self.chain, content }.encode()?;
-        self.chain.push(&frame);
+        self.chain.advance_past_frame(&frame);
         Ok(frame)
     }
 
     /// Adds records of a column family until the frame is full. Returns whether the family is exhausted.
     fn fill_frame_from(&mut self, cf: MetaCf, out: &mut FrameRecords) -> Result<bool, MetaError> {
         let mut iter =
-            self.view.iter(&self.view.keys.whole_family(cf).starting_at(std::mem::take(&mut self.resume_key)))?;
+            self.view.iter(&self.view.keys.whole_family_range(cf).starting_at(std::mem::take(&mut self.resume_key)))?;
         while let Some((key, value)) = iter.item() {
             let is_exported = belongs_in_backup(cf, key.get(KEY_PREFIX_LEN..).unwrap_or_default());
             if is_exported && out.should_end_before(key, value) {
@@ -157,7 +157,7 @@ impl ExportReader<'_> {
                 return Ok(false);
             }
             if cf == MetaCf::Manifests {
-                self.manifests.push(&self.view, key, value, out)?;
+                self.manifests.export_row_if_live(&self.view, key, value, out)?;
             } else if is_exported {
                 out.push(cf, key, value);
             }

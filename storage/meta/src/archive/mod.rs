@@ -92,7 +92,7 @@ impl ChunkScanner {
     ///
     /// # Errors
     /// As [`list_frame_chunks`], or the frame does not follow the previous one.
-    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
+    pub fn verify_frame_and_list_chunks(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
         list_decoded_frame_chunks(&self.verify_next_frame(frame)?)
     }
 
@@ -100,7 +100,7 @@ impl ChunkScanner {
     ///
     /// # Errors
     /// [`MetaError::BadSnapshot`].
-    pub fn finish(&self) -> Result<(), MetaError> {
+    pub fn require_last_frame_seen(&self) -> Result<(), MetaError> {
         if self.has_ended { Ok(()) } else { Err(MetaError::BadSnapshot("it is truncated")) }
     }
 
@@ -109,7 +109,7 @@ impl ChunkScanner {
         if self.has_ended || frame.after != self.chain {
             return Err(MetaError::BadSnapshot("a frame is missing, repeated or changed"));
         }
-        self.chain.push(bytes);
+        self.chain.advance_past_frame(bytes);
         self.has_ended = matches!(frame.content, FrameContent::End(_));
         Ok(frame)
     }
@@ -183,7 +183,7 @@ fn load_frames(
         scanner.verify_next_frame(&frame)?;
         run(backup(BackupCommand::Load { frame }))?;
     }
-    scanner.finish()?;
+    scanner.require_last_frame_seen()?;
     run(backup(BackupCommand::FinishLoad))
 }
 

@@ -50,7 +50,7 @@ fn extract_secret((cf, key, value): &BackupRecord) -> Option<StoredSecret> {
         MetaCf::General if is_in(MetaTable::AccessKey) => {
             Some(StoredSecret::SecretKey(decode::<AccessKey>(value, key).ok()?.secret_key))
         }
-        MetaCf::General if is_in(MetaTable::Setting) && key.last() == Some(&BucketSetting::Keys.tag()) => {
+        MetaCf::General if is_in(MetaTable::Setting) && key.last() == Some(&BucketSetting::Keys.key_byte()) => {
             Some(StoredSecret::BucketKeys(decode::<StoredSetting>(value, key).ok()?.0))
         }
         _ => None,

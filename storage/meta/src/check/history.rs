@@ -37,7 +37,7 @@ pub(super) fn check_history_rows(store: &GroupStore, tally: &mut StateTally) {
         records +=
             check_bucket_history(&view, parse_bucket_id(&key).unwrap(), &stored::decode(&value, &key).unwrap(), tally);
     }
-    let all = read_range(&view, &view.keys.whole_family(MetaCf::General));
+    let all = read_range(&view, &view.keys.whole_family_range(MetaCf::General));
     for key in all.keys().filter(|key| key[KEY_PREFIX_LEN..].starts_with(&[MetaTable::HistoryRecords as u8, 16])) {
         let row = [&key[..=KEY_PREFIX_LEN], &[1], &key[KEY_PREFIX_LEN + 2..]].concat();
         assert!(all.contains_key(&row), "last tags without a row");
@@ -63,7 +63,8 @@ fn check_bucket_history(
     let in_reserve = |kind| snapshots.iter().filter(|stored| stored.snapshot.kind == kind).take(100).count();
     let limit = MAX_SNAPSHOTS + in_reserve(SnapshotKind::Undo) + in_reserve(SnapshotKind::Job);
     assert!((history.snapshots + history.reserved) as usize <= limit);
-    let order = snapshots.iter().map(|stored| keys.snapshot_order(bucket, stored.mark, &stored.snapshot.name).bytes);
+    let order =
+        snapshots.iter().map(|stored| keys.snapshot_order_key(bucket, stored.mark, &stored.snapshot.name).bytes);
     let ordered = read_range(view, &keys.snapshots_until(bucket, HistoryMark { tick: u64::MAX, serial: u64::MAX }));
     assert_eq!(ordered.into_keys().collect::<BTreeSet<_>>(), order.collect());
     for expires_ms in snapshots.iter().filter_map(|stored| stored.snapshot.expires_ms) {
@@ -83,7 +84,7 @@ fn check_bucket_history(
         if let HistoryRow(Some(head)) = stored::decode::<HistoryRow<VersionHead>>(&value, &raw).unwrap() {
             assert!(!head.is_delete_marker(), "a row holds a delete marker");
             usage = (usage.0 + 1, usage.1 + size_with_annotations(&head));
-            tally.count_reference(&head.body);
+            tally.add_body_reference(&head.body);
             tally.history_versions.push((bucket.0.to_be_bytes().to_vec(), key.clone().into_bytes(), head));
         }
         rows.insert((mark, key));
@@ -108,7 +109,7 @@ pub(super) fn check_shared_counts(store: &GroupStore, tally: &StateTally) {
     let bodies = tally.inline.iter().map(|(id, holders)| (view.keys.body_holder_count(*id), *holders));
     let sets = tally.sets.iter().map(|(id, holders)| (view.keys.annotation_holder_count(*id), *holders));
     let expected: BTreeMap<DbKey, u64> = bodies.chain(sets).filter(|(_, holders)| *holders > 1).collect();
-    let counts = read_range(&view, &view.keys.whole_family(MetaCf::General))
+    let counts = read_range(&view, &view.keys.whole_family_range(MetaCf::General))
         .into_iter()
         .filter(|(key, _)| {
             key[KEY_PREFIX_LEN] == MetaTable::HistoryRecords as u8 && matches!(key[KEY_PREFIX_LEN + 1], 6 | 7)
@@ -117,6 +118,6 @@ pub(super) fn check_shared_counts(store: &GroupStore, tally: &StateTally) {
             (DbKey { cf: MetaCf::General, bytes }, stored::decode::<HolderCount>(&value, &[]).unwrap().0)
         });
     assert_eq!(counts.collect::<BTreeMap<_, _>>(), expected, "holders of inline bodies and annotation sets");
-    let total: Option<HolderCount> = view.load(&view.keys.shared_count()).unwrap();
+    let total: Option<HolderCount> = view.load(&view.keys.shared_count_key()).unwrap();
     assert_eq!(total, (!expected.is_empty()).then_some(HolderCount(expected.len() as u64)));
 }

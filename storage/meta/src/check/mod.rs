@@ -41,7 +41,7 @@ struct StateTally {
 }
 
 impl StateTally {
-    fn count_reference(&mut self, body: &StoredBody) {
+    fn add_body_reference(&mut self, body: &StoredBody) {
         match body {
             StoredBody::Empty | StoredBody::DeleteMarker => {}
             StoredBody::Inline(id) => *self.inline.entry(*id).or_default() += 1,
@@ -79,7 +79,7 @@ pub(crate) fn check_invariants(store: &GroupStore) -> usize {
     assert!(tally.garbage.iter().all(|id| tally.headers.contains_key(id)));
 
     let mut references = BTreeSet::new();
-    view.scan(&view.keys.whole_family(MetaCf::References), usize::MAX, |key, _| {
+    view.scan(&view.keys.whole_family_range(MetaCf::References), usize::MAX, |key, _| {
         let (hash, id) = key[KEY_PREFIX_LEN..].split_at(32);
         references.insert((hash.try_into().unwrap(), ManifestId(id.try_into().unwrap())));
         Ok(())
@@ -91,7 +91,7 @@ pub(crate) fn check_invariants(store: &GroupStore) -> usize {
     }
 
     let mut inline = BTreeSet::new();
-    view.scan(&view.keys.whole_family(MetaCf::Inline), usize::MAX, |key, _| {
+    view.scan(&view.keys.whole_family_range(MetaCf::Inline), usize::MAX, |key, _| {
         inline.insert(ManifestId(key[KEY_PREFIX_LEN..].try_into().unwrap()));
         Ok(())
     })
@@ -106,14 +106,14 @@ fn check_objects(store: &GroupStore, tally: &mut StateTally) {
     let mut nulls = BTreeMap::new();
     let mut newest = BTreeMap::new();
     for family in [MetaCf::Current, MetaCf::Versions] {
-        view.scan(&view.keys.whole_family(family), usize::MAX, |key, value| {
+        view.scan(&view.keys.whole_family_range(family), usize::MAX, |key, value| {
             let head: VersionHead = stored::decode(value, key)?;
             let name = if family == MetaCf::Current { parse_current_key(key) } else { parse_noncurrent_key(key) };
             let object = (key[KEY_PREFIX_LEN..][..8].to_vec(), name.unwrap().into_owned());
             if head.null {
                 assert_eq!(nulls.insert(object.clone(), (family, head.version)), None, "a key has two null versions");
             }
-            tally.count_reference(&head.body);
+            tally.add_body_reference(&head.body);
             if !head.is_delete_marker() {
                 tally.statistics.objects += 1;
                 tally.statistics.object_bytes += head.size;
@@ -140,7 +140,7 @@ fn check_objects(store: &GroupStore, tally: &mut StateTally) {
     }
     nulls.retain(|_, (family, _)| *family == MetaCf::Versions);
     let mut pointers = BTreeMap::new();
-    view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
+    view.scan(&view.keys.whole_family_range(MetaCf::General), usize::MAX, |key, value| {
         if key[KEY_PREFIX_LEN] == MetaTable::NullVersion as u8 {
             let (bucket, name) = key[KEY_PREFIX_LEN + 1..].split_at(8);
             pointers.insert((bucket.to_vec(), name.to_vec()), (MetaCf::Versions, stored::decode(value, key)?));
@@ -157,7 +157,7 @@ fn check_annotations(store: &GroupStore, tally: &mut StateTally) {
     let view = store.view();
     let heads = |range| view.load_range::<VersionHead>(&range, usize::MAX).unwrap().0;
     let versions =
-        [MetaCf::Current, MetaCf::Versions].into_iter().flat_map(|family| heads(view.keys.whole_family(family)));
+        [MetaCf::Current, MetaCf::Versions].into_iter().flat_map(|family| heads(view.keys.whole_family_range(family)));
     let (mut sets, _) = view.load_range::<VersionId>(&view.keys.all_dead_annotations(), usize::MAX).unwrap();
     let saved: Vec<_> = tally.history_versions.iter().map(|(.., head)| head.clone()).collect();
     for set in versions.chain(saved).filter_map(|version| version.annotations) {
@@ -168,11 +168,11 @@ fn check_annotations(store: &GroupStore, tally: &mut StateTally) {
         *tally.sets.entry(set.id).or_default() += 1;
     }
     sets.extend(tally.sets.keys().copied());
-    view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
+    view.scan(&view.keys.whole_family_range(MetaCf::General), usize::MAX, |key, value| {
         if key[KEY_PREFIX_LEN] == MetaTable::Annotation as u8 {
             let belongs_to = |set: &_| key.starts_with(&view.keys.annotation(*set, "").bytes);
             assert!(sets.iter().any(belongs_to), "an annotation without a set");
-            tally.count_reference(&stored::decode::<VersionHead>(value, key)?.body);
+            tally.add_body_reference(&stored::decode::<VersionHead>(value, key)?.body);
         }
         Ok(())
     })
@@ -182,7 +182,7 @@ fn check_annotations(store: &GroupStore, tally: &mut StateTally) {
 fn check_manifests(store: &GroupStore, tally: &mut StateTally) {
     let view = store.view();
     let mut current = None;
-    view.scan(&view.keys.whole_family(MetaCf::Manifests), usize::MAX, |key, value| {
+    view.scan(&view.keys.whole_family_range(MetaCf::Manifests), usize::MAX, |key, value| {
         let id = ManifestId(key[KEY_PREFIX_LEN..KEY_PREFIX_LEN + 16].try_into().unwrap());
         let Some(page_position) = parse_page_position(key) else {
             let header: ManifestHeader = stored::decode(value, key)?;
@@ -207,7 +207,7 @@ fn check_manifests(store: &GroupStore, tally: &mut StateTally) {
                 let page: PartPage = stored::decode(value, key)?;
                 assert!(index.contains(&(page.0[0].number, page_position)));
                 *size += page.0.iter().map(ManifestEntry::size).sum::<u64>();
-                page.0.iter().for_each(|part| tally.count_reference(&part.body));
+                page.0.iter().for_each(|part| tally.add_body_reference(&part.body));
             }
         }
         Ok(())
@@ -233,7 +233,7 @@ fn check_general_records(store: &GroupStore, tally: &mut StateTally) {
     let mut changed = BTreeSet::new();
     let mut settings = BTreeSet::new();
     let bucket_in = |key: &[u8]| BucketId(u64::from_be_bytes(key[KEY_PREFIX_LEN + 1..][..8].try_into().unwrap()));
-    view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
+    view.scan(&view.keys.whole_family_range(MetaCf::General), usize::MAX, |key, value| {
         let tag = key[KEY_PREFIX_LEN];
         let is_table = |table: MetaTable| tag == table as u8;
         if is_table(MetaTable::Bucket) {
@@ -274,7 +274,7 @@ fn check_general_records(store: &GroupStore, tally: &mut StateTally) {
             counted_per_user.insert(UserId(key[KEY_PREFIX_LEN + 1..].try_into().unwrap()), count);
         } else if is_table(MetaTable::Part) {
             let record: PartRecord = stored::decode(value, key)?;
-            tally.count_reference(&record.body);
+            tally.add_body_reference(&record.body);
             uploads_with_parts.insert(UploadId(key[KEY_PREFIX_LEN + 1..KEY_PREFIX_LEN + 17].try_into().unwrap()));
         } else if is_table(MetaTable::Completed) {
             let record: CompletedUpload = stored::decode(value, key)?;
@@ -323,7 +323,7 @@ fn check_identities(store: &GroupStore) {
     let mut indexes = BTreeMap::new();
     let mut totals = IdentityTotals::default();
     let mut users_len = 0;
-    view.scan(&keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
+    view.scan(&keys.whole_family_range(MetaCf::General), usize::MAX, |key, value| {
         let is_table = |tables: &[MetaTable]| tables.iter().any(|table| key[KEY_PREFIX_LEN] == *table as u8);
         if is_table(&[MetaTable::User]) {
             let user: UserRecord = stored::decode(value, key)?;
@@ -430,7 +430,7 @@ fn check_usages(store: &GroupStore, tally: &StateTally) {
     let mut versions = Vec::new();
     let mut ledgers = BTreeMap::<Vec<u8>, usize>::new();
     for family in [MetaCf::Current, MetaCf::Versions] {
-        view.scan(&view.keys.whole_family(family), usize::MAX, |key, value| {
+        view.scan(&view.keys.whole_family_range(family), usize::MAX, |key, value| {
             let head: VersionHead = stored::decode(value, key)?;
             let name = if family == MetaCf::Current { parse_current_key(key) } else { parse_noncurrent_key(key) };
             if !head.is_delete_marker() {
@@ -453,7 +453,7 @@ fn check_usages(store: &GroupStore, tally: &StateTally) {
     );
     let mut usages = BTreeMap::new();
     let mut uncounted = BTreeSet::new();
-    view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
+    view.scan(&view.keys.whole_family_range(MetaCf::General), usize::MAX, |key, value| {
         let tag = key[KEY_PREFIX_LEN];
         let rest = key[KEY_PREFIX_LEN + 1..].to_vec();
         if tag == MetaTable::Upload as u8 {

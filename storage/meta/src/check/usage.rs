@@ -20,7 +20,7 @@ pub(super) fn count_shared_bytes(view: &StateView<'_>, holders: &[(Option<&Vec<u
             StoredBody::Inline(id) => sizes.extend([(id, head.size)]),
             StoredBody::Manifest(id) => {
                 keys.entry((id, head.size)).or_default().extend(*key);
-                let header: ManifestHeader = view.load_required(&view.keys.manifest(id)).unwrap();
+                let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(id)).unwrap();
                 let ManifestKind::Parts { index, .. } = header.kind else {
                     sizes.insert(id, head.size);
                     continue;

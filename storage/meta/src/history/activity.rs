@@ -22,7 +22,7 @@ pub(super) fn sum_activity(
     bins: u32,
 ) -> Result<BucketActivity, MetaError> {
     let to_s = seconds.end;
-    let from_s = timeline.oldest_ms().map_or(to_s, |oldest_ms| seconds.start.max(oldest_ms / 1000).min(to_s));
+    let from_s = timeline.oldest_readable_ms().map_or(to_s, |oldest_ms| seconds.start.max(oldest_ms / 1000).min(to_s));
     let step_s = (to_s - from_s).div_ceil(bins.clamp(1, MAX_ACTIVITY_BINS).into()).max(1);
     let bins = vec![ChangeCountBin::default(); (to_s - from_s).div_ceil(step_s) as usize];
     let mut activity = BucketActivity { from_s, to_s, step_s, bins, counted_from_s: None };

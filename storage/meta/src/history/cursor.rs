@@ -105,7 +105,7 @@ impl<'v> HistoryCursor<'v> {
     pub(super) fn skip_absent(&mut self, key: &mut Vec<u8>) -> Result<usize, MetaError> {
         let Some((rows, mark)) = &mut self.rows else { return Ok(0) };
         advance_to(&mut self.gaps, &self.keys.history_gap(self.bucket, key, HistoryMark::from_number(u128::MAX)).bytes);
-        let followed = gaps::follow_gaps(&mut self.gaps, key, *mark)?;
+        let followed = gaps::advance_key_past_gaps(&mut self.gaps, key, *mark)?;
         if followed > 0 {
             advance_to(&mut self.current, &[&self.keys.current_version(self.bucket, key).bytes[..], &[0]].concat());
             advance_to(rows, &self.keys.rows_for_key(self.bucket, key).to);

@@ -10,7 +10,7 @@ use crate::stored;
 use crate::stored::history::HistoryGap;
 use crate::view::CancellableIter;
 
-/// The most gaps that one call of [`follow_gaps`] reads.
+/// The most gaps that one call of [`advance_key_past_gaps`] reads.
 const MAX_GAPS_FOLLOWED: usize = 10_000;
 
 /// Whether a key is an anchor. Replicas must agree on this, so it is part of cluster level 5.
@@ -20,7 +20,7 @@ pub(crate) fn is_anchor(key: &[u8]) -> bool {
 
 /// Advances `key` for as long as `gaps` show that the keys after it were absent at `mark`, and returns the number of
 /// gaps that it passed. `gaps` must be at the first anchor after `key`.
-pub(super) fn follow_gaps(
+pub(super) fn advance_key_past_gaps(
     gaps: &mut CancellableIter<'_>,
     key: &mut Vec<u8>,
     mark: HistoryMark,

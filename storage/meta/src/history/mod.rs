@@ -41,7 +41,7 @@ const MAX_IDLE_MS: u64 = 2 * 60 * 1000;
 
 pub(crate) fn evaluate_history_query(view: &StateView<'_>, query: &HistoryQuery) -> Result<QueryResponse, MetaError> {
     let response = match query {
-        HistoryQuery::Read { point, read } => return read_at(view, point, read),
+        HistoryQuery::Read { point, read } => return evaluate_read_at_point(view, point, read),
         HistoryQuery::DeletedBuckets { after, limit } => deleted_buckets::list_deleted_buckets(view, *after, *limit)?,
         HistoryQuery::DeletedBucket { bucket } => deleted_buckets::get_deleted_bucket(view, *bucket)?,
         HistoryQuery::DefaultWindow => {
@@ -131,7 +131,7 @@ fn build_overview(view: &StateView<'_>, timeline: &BucketTimeline) -> Result<Buc
     Ok(BucketHistoryOverview {
         window_ms: history.window_ms,
         default_window_ms: default.window_ms,
-        oldest_ms: timeline.oldest_ms(),
+        oldest_ms: timeline.oldest_readable_ms(),
         snapshots: snapshots.into_iter().map(|stored| stored.snapshot).collect(),
         schedules: schedules.into_iter().map(|(schedule, _)| schedule).collect(),
         objects: history.objects,
@@ -139,7 +139,11 @@ fn build_overview(view: &StateView<'_>, timeline: &BucketTimeline) -> Result<Buc
     })
 }
 
-fn read_at(view: &StateView<'_>, point: &HistoryPoint, read: &PastRead) -> Result<QueryResponse, MetaError> {
+fn evaluate_read_at_point(
+    view: &StateView<'_>,
+    point: &HistoryPoint,
+    read: &PastRead,
+) -> Result<QueryResponse, MetaError> {
     let (PastRead::Object(ObjectQuery { bucket, .. })
     | PastRead::ObjectParts { bucket, .. }
     | PastRead::Annotations { bucket, .. }
@@ -157,8 +161,9 @@ fn read_at(view: &StateView<'_>, point: &HistoryPoint, read: &PastRead) -> Resul
     match read {
         PastRead::Object(ObjectQuery { key, which: selector, wanted: requested, limit, .. }) => {
             let record = load_version_at(view, ObjectRef::new(bucket, key), mark, *selector)?;
-            let object =
-                record.map(|record| read::locate_object(view, record, *requested, clamp_limit(limit))).transpose()?;
+            let object = record
+                .map(|record| read::with_located_bytes(view, record, *requested, clamp_limit(limit)))
+                .transpose()?;
             Ok(QueryResponse::Object { settings, object, marker: None })
         }
         PastRead::ObjectParts { key, which: selector, after, limit, .. } => read::list_object_parts(

@@ -117,7 +117,7 @@ impl<'a> PastStateSearch<'a> {
 
     fn second_in_window(&self, mark: HistoryMark) -> Option<u64> {
         let second = self.timeline.tick_to_second(mark.tick);
-        (self.timeline.oldest_ms()? / 1000 <= second).then_some(second)
+        (self.timeline.oldest_readable_ms()? / 1000 <= second).then_some(second)
     }
 
     /// Returns the newest live mark at or before `mark`, and its point.

@@ -115,29 +115,29 @@ impl BucketTimeline {
     }
 
     /// The earliest Unix second within the window; `None` without a window.
-    fn oldest_s(&self) -> Option<u64> {
+    fn window_start_s(&self) -> Option<u64> {
         let unexpired = self.now.expiry_ms.saturating_sub(self.window_ms()) / 1000;
         self.recorded_since().map(|since| since.max(unexpired))
     }
 
     /// The earliest time that can be read; `None` without a window.
-    pub(crate) fn oldest_ms(&self) -> Option<UnixMillis> {
-        self.oldest_s().map(|oldest| oldest.max(self.created_s).saturating_mul(1000))
+    pub(crate) fn oldest_readable_ms(&self) -> Option<UnixMillis> {
+        self.window_start_s().map(|oldest| oldest.max(self.created_s).saturating_mul(1000))
     }
 
     /// The earliest mark that the window keeps live; `None` without a window.
     pub(crate) fn oldest_window_mark(&self) -> Option<HistoryMark> {
-        self.oldest_s().map(|oldest| HistoryMark::start_of_tick(self.second_to_tick(oldest)))
+        self.window_start_s().map(|oldest| HistoryMark::start_of_tick(self.second_to_tick(oldest)))
     }
 
     /// Gives up the time before [`Self::oldest_window_mark`] for good, so that a longer window cannot reach collected rows.
     pub(crate) fn raise_floor_to_window(&mut self) {
-        self.history.floor_s = self.oldest_s().unwrap_or(self.history.floor_s);
+        self.history.floor_s = self.window_start_s().unwrap_or(self.history.floor_s);
     }
 
     /// Changes the bucket's window. One that was off starts with the next second. The clock must have been advanced.
     pub(crate) fn set_window(&mut self, window_ms: Option<u64>) {
-        self.history.floor_s = self.oldest_s().unwrap_or(self.current_second().saturating_add(1));
+        self.history.floor_s = self.window_start_s().unwrap_or(self.current_second().saturating_add(1));
         self.history.default_seen = self.default_window.generation;
         self.history.window_ms = window_ms;
     }
@@ -181,7 +181,7 @@ impl BucketTimeline {
                 let stored: Option<StoredSnapshot> = reader.load(&keys.snapshot(self.bucket, name))?;
                 stored.map(|stored| Some(stored.mark)).ok_or(HistoryError::NoSuchSnapshot)
             }
-            HistoryPoint::Time(time_ms) => match self.oldest_ms() {
+            HistoryPoint::Time(time_ms) => match self.oldest_readable_ms() {
                 Some(oldest_ms) if (oldest_ms / 1000..=self.current_second()).contains(&(time_ms / 1000)) => {
                     Ok(Some(HistoryMark::start_of_tick(self.second_to_tick(time_ms / 1000))))
                 }

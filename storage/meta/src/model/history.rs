@@ -33,7 +33,7 @@ pub(crate) struct ModelHistories {
 }
 
 impl ReferenceModel {
-    pub(super) fn begin_second(&mut self) {
+    pub(super) fn save_objects_for_this_second(&mut self) {
         for bucket in self.buckets.keys().copied().collect::<Vec<_>>() {
             let objects = self.current_objects(bucket);
             self.history.buckets.entry(bucket).or_default().seconds.entry(self.time_ms / 1000).or_insert(objects);
@@ -101,7 +101,7 @@ impl ReferenceModel {
     }
 
     /// Keeps what can be read of a bucket before its window changes.
-    fn pin_window(&mut self, bucket: BucketId) {
+    fn pin_oldest_readable_second(&mut self, bucket: BucketId) {
         let since_s = self.oldest_s(bucket).unwrap_or(self.time_ms / 1000 + 1);
         self.history.buckets.entry(bucket).or_default().since_s = since_s;
     }
@@ -128,11 +128,16 @@ impl ReferenceModel {
             }
             HistoryCommand::SetWindow { bucket, window_ms } => {
                 self.require_live_bucket(bucket)?;
-                self.pin_window(bucket);
+                self.pin_oldest_readable_second(bucket);
                 self.history_mut(bucket)?.window_ms = window_ms;
             }
             HistoryCommand::SetDefaultWindow { window_ms } => {
-                self.buckets.keys().copied().collect::<Vec<_>>().into_iter().for_each(|bucket| self.pin_window(bucket));
+                self.buckets
+                    .keys()
+                    .copied()
+                    .collect::<Vec<_>>()
+                    .into_iter()
+                    .for_each(|bucket| self.pin_oldest_readable_second(bucket));
                 self.history.default_window_ms = window_ms;
             }
             HistoryCommand::Copy { source, at, bucket, owner, keys } => {
@@ -158,7 +163,7 @@ impl ReferenceModel {
             }
             HistoryCommand::DiscardDeleted { bucket, incarnation } => {
                 self.check_retained(bucket, incarnation)?;
-                self.discard_bucket(bucket);
+                self.forget_retention_and_quota(bucket);
             }
             other => panic!("{other:?}"),
         }

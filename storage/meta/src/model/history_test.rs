@@ -29,7 +29,7 @@ fn history_entry() -> impl Strategy<Value = (u64, Vec<CommandRecipe>)> {
     });
     let versioning = (byte(), 1..3u8).prop_map(|(bucket, value)| CommandRecipe::Setting {
         bucket,
-        setting: BucketSetting::Versioning.tag(),
+        setting: BucketSetting::Versioning.key_byte(),
         value,
     });
     let step = prop_oneof![

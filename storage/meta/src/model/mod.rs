@@ -60,7 +60,7 @@ pub(crate) struct ReferenceModel {
 impl ReferenceModel {
     pub fn begin_entry(&mut self, stamped_ms: UnixMillis) {
         self.time_ms = self.time_ms.max(stamped_ms);
-        self.begin_second();
+        self.save_objects_for_this_second();
     }
 
     /// Returns a bucket's settings epoch.

@@ -9,7 +9,7 @@ fn quota_step() -> impl Strategy<Value = CommandRecipe> {
     let byte = any::<u8>;
     // Create, delete, purge and restore; see `ModelRun::history_step`.
     let choice = prop::sample::select(vec![0u8, 0, 0, 7, 7, 14, 15, 15, 15]);
-    let setting = BucketSetting::Versioning.tag();
+    let setting = BucketSetting::Versioning.key_byte();
     prop_oneof![
         60 => any_step(),
         25 => (choice, byte(), byte()).prop_map(|(choice, point, pick)| CommandRecipe::History { bucket: 0, what: choice, point, pick }),

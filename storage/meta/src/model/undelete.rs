@@ -43,7 +43,7 @@ impl ReferenceModel {
                 return due
                     .into_iter()
                     .take(*limit.max(&1) as usize)
-                    .for_each(|(_, bucket)| self.discard_bucket(bucket));
+                    .for_each(|(_, bucket)| self.forget_retention_and_quota(bucket));
             }
             _ => return,
         };
@@ -60,7 +60,7 @@ impl ReferenceModel {
     pub(super) fn retain_or_discard(&mut self, log_position: VersionId, bucket: BucketId) {
         let (times, _) = self.deletions.runs.remove(&bucket).unwrap_or_default();
         let Some(oldest_s) = self.oldest_s(bucket).filter(|_| self.level >= Some(ClusterLevel::V5)) else {
-            return self.discard_bucket(bucket);
+            return self.forget_retention_and_quota(bucket);
         };
         self.deletions.retained.insert(bucket, self.time_ms + self.window_ms(bucket));
         self.settings.entry(bucket).or_default().values.remove(&BucketSetting::Listened);
@@ -110,7 +110,7 @@ impl ReferenceModel {
         Ok(CommandOutcome::Done)
     }
 
-    pub(super) fn discard_bucket(&mut self, bucket: BucketId) {
+    pub(super) fn forget_retention_and_quota(&mut self, bucket: BucketId) {
         self.deletions.retained.remove(&bucket);
         self.quotas.remove(&bucket);
     }

@@ -18,9 +18,9 @@ fn key(number: u16) -> String {
 
 fn filled_rig() -> GroupRig {
     let mut rig = GroupRig::from_store(GroupStore::open(memory_db(), GroupId(1)).unwrap());
-    rig.run(create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     for number in 0..ROWS {
-        rig.put_chunks(&key(number), &[1; 8]);
+        rig.put_chunked_object(&key(number), &[1; 8]);
     }
     rig
 }
@@ -59,13 +59,13 @@ fn delete_all(_: &mut GroupRig) -> Command {
 }
 
 fn prefetch(rig: &mut GroupRig, command: Command) {
-    let batch = CommandBatch { stamped_ms: rig.now, envelopes: vec![rig.envelope(command)] };
+    let batch = CommandBatch { stamped_ms: rig.now, envelopes: vec![rig.next_envelope(command)] };
     rig.store.prefetch(&batch, &AtomicBool::new(false));
 }
 
 fn collect_command(rig: &mut GroupRig) -> Command {
     let command = delete_all(rig);
-    rig.run(command).unwrap();
+    rig.apply_command(command).unwrap();
     Command::CollectGarbage { limit: 10_000, grace_ms: 0 }
 }
 
@@ -86,7 +86,7 @@ fn a_prefetch_changes_nothing_and_leaves_apply_no_block_to_read() {
         let mut rig = filled_rig();
         let command = prepare(&mut rig);
         assert!(command.needs_prefetch());
-        let batch = CommandBatch { stamped_ms: rig.now, envelopes: vec![rig.envelope(command)] };
+        let batch = CommandBatch { stamped_ms: rig.now, envelopes: vec![rig.next_envelope(command)] };
         let before = dump_records(&rig.store);
         rig.store.prefetch(&batch, &AtomicBool::new(false));
         assert!(dump_records(&rig.store) == before);
@@ -101,8 +101,9 @@ fn a_prefetch_changes_nothing_and_leaves_apply_no_block_to_read() {
 fn the_prefetch_of_a_cached_delete_looks_up_few_of_its_rows() {
     let mut rig = filled_rig();
     let prefetched = count_perf_metric(PerfMetric::GetFromMemtableCount, || prefetch(&mut rig, delete_range(0..ROWS)));
-    let applied =
-        count_perf_metric(PerfMetric::GetFromMemtableCount, || assert!(rig.run(delete_range(0..ROWS)).is_ok()));
+    let applied = count_perf_metric(PerfMetric::GetFromMemtableCount, || {
+        assert!(rig.apply_command(delete_range(0..ROWS)).is_ok())
+    });
     assert!(prefetched < applied / 8, "{prefetched} of {applied}");
 }
 
@@ -113,7 +114,7 @@ fn a_partly_cached_delete_is_prefetched_completely() {
         flush(&rig);
         prefetch(&mut rig, delete_range(cached));
         assert!(block_reads(|| prefetch(&mut rig, delete_range(0..ROWS))) > 0);
-        assert_eq!(block_reads(|| assert!(rig.run(delete_range(0..ROWS)).is_ok())), 0);
+        assert_eq!(block_reads(|| assert!(rig.apply_command(delete_range(0..ROWS)).is_ok())), 0);
     }
 }
 
@@ -124,7 +125,7 @@ fn a_cancelled_query_reads_no_further_row_and_returns_no_partial_result() {
     flush(&rig);
     let view = rig.store.view().with_cancellation(&cancelled);
     let mut rows = 0;
-    let scan = view.scan(&view.keys.whole_family(MetaCf::Current), usize::MAX, |_, _| {
+    let scan = view.scan(&view.keys.whole_family_range(MetaCf::Current), usize::MAX, |_, _| {
         rows += 1;
         cancelled.store(rows >= 3, Ordering::Relaxed);
         Ok(())

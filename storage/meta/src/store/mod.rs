@@ -188,7 +188,7 @@ impl GroupStore {
         let mut in_memory = self.in_memory.lock();
         let mut generation = self.generation.write();
         let mut batch = WriteBatch::default();
-        self.delete_generations(&mut batch, 0, None)?;
+        self.add_generation_deletes(&mut batch, 0, None)?;
         self.write_bucket_changes(batch, &sync_write_options())?;
         *in_memory = InMemoryState::default();
         *generation = FIRST_GENERATION;
@@ -233,7 +233,7 @@ impl GroupStore {
     }
 
     /// Adds the removal of generations `first..end` to `batch`.
-    pub(crate) fn delete_generations(
+    pub(crate) fn add_generation_deletes(
         &self,
         batch: &mut WriteBatch,
         first: u32,
@@ -247,7 +247,7 @@ impl GroupStore {
     }
 
     fn generation_range(&self, cf: MetaCf, first: u32, end: Option<u32>) -> KeyRange {
-        let start = |generation| KeyBuilder::new(self.group, generation).whole_family(cf).from;
+        let start = |generation| KeyBuilder::new(self.group, generation).whole_family_range(cf).from;
         let to = end.map_or_else(|| schema::prefix_successor(&self.group.0.to_be_bytes()), start);
         KeyRange { cf, from: start(first), to }
     }
@@ -258,7 +258,7 @@ impl InMemoryState {
     pub(crate) fn load(db: &DB, keys: KeyBuilder, has_pointer: bool) -> Result<Self, MetaError> {
         let state: Option<GroupState> = load(db, &keys.group_state())?;
         let marker: Option<AppliedMarker> = load(db, &keys.applied_marker())?;
-        let loading: Option<LoadProgress> = load(db, &keys.load_progress())?;
+        let loading: Option<LoadProgress> = load(db, &keys.load_progress_key())?;
         let VersionBase(version_base) = load(db, &keys.version_base())?.unwrap_or_default();
         let tracking: Option<crate::stored::PresenceFlag> = load(db, &keys.awaited_tracking_flag())?;
         let is_loading = loading.is_some_and(|loading| !loading.is_finished);

@@ -25,15 +25,17 @@ impl GroupStore {
     pub fn prefetch(&self, batch: &CommandBatch, cancelled: &AtomicBool) {
         let view = || self.view().with_cancellation(cancelled);
         // The sample must load nothing, or an interrupted prefetch would seem finished when it is repeated.
-        if sample_bulk_delete(batch).is_none_or(|sample| self.dry_run(&view().memory_only(), &sample).is_err()) {
+        if sample_bulk_delete(batch)
+            .is_none_or(|sample| self.apply_and_discard(&view().memory_only(), &sample).is_err())
+        {
             // The apply meets the same failure, and handles it.
-            let _ = self.dry_run(&view(), batch);
+            let _ = self.apply_and_discard(&view(), batch);
         }
     }
 
-    fn dry_run(&self, view: &StateView<'_>, batch: &CommandBatch) -> Result<(), MetaError> {
+    fn apply_and_discard(&self, view: &StateView<'_>, batch: &CommandBatch) -> Result<(), MetaError> {
         // A partly loaded backup is inconsistent, and rejects commands anyway.
-        if let None | Some(LoadProgress { is_finished: true, .. }) = view.load(&view.keys.load_progress())?
+        if let None | Some(LoadProgress { is_finished: true, .. }) = view.load(&view.keys.load_progress_key())?
             && let Some(state) = view.load(&view.keys.group_state())?
         {
             CommandApplier::new(view.scratch_overlay(), view.keys, self.group, state)

@@ -16,7 +16,7 @@ impl GroupStore {
     /// The prefix of every key of the replicated state. The prefix may differ between replicas; the rest of each key
     /// does not.
     pub fn key_prefix(&self) -> Vec<u8> {
-        KeyBuilder::new(self.group, *self.generation.read()).whole_family(MetaCf::General).from
+        KeyBuilder::new(self.group, *self.generation.read()).whole_family_range(MetaCf::General).from
     }
 
     /// Rebuilds from memory this replica's database records outside [`GroupStore::key_prefix`], as column family, key
@@ -36,7 +36,7 @@ impl GroupStore {
     /// Scans all readable versions; blocks.
     pub fn find_objects_in_ranges(&self, unreadable: &[UnreadableKeyRange<'_>], limit: usize) -> Vec<String> {
         let view = self.view();
-        let bodies = view.keys.whole_family(MetaCf::Inline);
+        let bodies = view.keys.whole_family_range(MetaCf::Inline);
         let overlaps = |(family, from, to): &&UnreadableKeyRange<'_>| {
             *family == MetaCf::Inline.name() && *from < bodies.to.as_slice() && *to > bodies.from.as_slice()
         };
@@ -44,7 +44,7 @@ impl GroupStore {
         let mut objects = Vec::new();
         for cf in [MetaCf::Current, MetaCf::Versions].into_iter().filter(|_| !ranges.is_empty()) {
             // Versions in unreadable ranges cannot be reported.
-            let _ = view.scan(&view.keys.whole_family(cf), usize::MAX, |raw, value| {
+            let _ = view.scan(&view.keys.whole_family_range(cf), usize::MAX, |raw, value| {
                 let TrimmedVersion(version) = stored::decode(value, raw)?;
                 let StoredBody::Inline(id) = version.body else { return Ok(()) };
                 let body = view.keys.inline_body(id).bytes;

@@ -14,9 +14,9 @@ fn a_reopened_store_has_the_same_state() {
     let store = GroupStore::open(open_db(dir.path()), GroupId(1)).unwrap();
     assert_eq!(store.applied_marker(), None);
     let mut rig = GroupRig::from_store(store);
-    rig.run(create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     rig.put_bytes("k", b"bytes");
-    rig.put_chunks("large", &[5, 6]);
+    rig.put_chunked_object("large", &[5, 6]);
     let before = dump_records(&rig.store);
     let marker = rig.store.applied_marker();
     let log = rig.log.clone();
@@ -41,14 +41,14 @@ fn a_log_that_lost_its_unsynced_end_is_applied_again_from_the_marker() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("home");
     let mut rig = GroupRig::from_store(GroupStore::open(open_db(&data_dir), GroupId(1)).unwrap());
-    rig.run(create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     for place in 0..30 {
-        rig.put_chunks("k", &[1 + place; 3]);
+        rig.put_chunked_object("k", &[1 + place; 3]);
         rig.put_bytes(&format!("small-{place}"), b"bytes");
         let upload = rig.start_upload("parts");
         let part = rig.upload_part("parts", upload, 1, &[5]);
         rig.complete_upload("parts", upload, vec![part], 5).unwrap();
-        rig.run(Command::CollectGarbage { limit: 2, grace_ms: 0 }).unwrap();
+        rig.apply_command(Command::CollectGarbage { limit: 2, grace_ms: 0 }).unwrap();
     }
     let whole = dump_records(&rig.store);
 
@@ -112,7 +112,7 @@ fn a_database_without_the_column_families_is_an_error() {
 #[test]
 fn corrupt_values_are_errors_and_an_apply_that_meets_one_writes_nothing() {
     let mut rig = GroupRig::with_bucket();
-    rig.put_chunks("k", &[5]);
+    rig.put_chunked_object("k", &[5]);
     rig.put_bytes("other", b"other");
     let keys = rig.store.view().keys;
     let before = dump_records(&rig.store);
@@ -124,7 +124,7 @@ fn corrupt_values_are_errors_and_an_apply_that_meets_one_writes_nothing() {
             db.put_cf(&cf, &key.bytes, wrong).unwrap();
             let good = put_command("new", NewBody::Empty, 0);
             let bad = put_command("k", NewBody::Empty, 0);
-            let envelopes = [good, bad].map(|command| rig.envelope(command)).to_vec();
+            let envelopes = [good, bad].map(|command| rig.next_envelope(command)).to_vec();
             let batch = CommandBatch { stamped_ms: rig.now, envelopes };
             assert!(matches!(rig.store.apply(&[(9, batch)], b"m"), Err(MetaError::Corrupt { .. })));
             let query = Query::List {
@@ -149,7 +149,7 @@ fn cached_epochs_match_the_view_after_any_bucket_change() {
     let mut rig = GroupRig::from_store(GroupStore::open(open_db(dir.path()), GroupId(1)).unwrap());
     let epoch = |rig: &GroupRig| rig.store.view().cached_settings_epoch(BUCKET).unwrap();
     assert_eq!(epoch(&rig), None);
-    rig.run(create_bucket_command(BUCKET)).unwrap();
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
     assert_eq!(epoch(&rig), Some(0));
     let frames: Vec<_> = rig.store.snapshot_reader().unwrap().map(Result::unwrap).collect();
     let install = |rig: &GroupRig| rig.store.install_snapshot(frames.iter().cloned().map(Ok), b"m").unwrap();
@@ -163,7 +163,7 @@ fn cached_epochs_match_the_view_after_any_bucket_change() {
     assert_eq!(epoch(&rig), Some(0), "a late read by an old view does not reach newer views");
     drop(old);
 
-    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
+    rig.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
     assert_eq!(epoch(&rig), None);
     install(&rig);
     assert_eq!(epoch(&rig), Some(0));
@@ -188,11 +188,11 @@ fn an_in_memory_query_returns_the_right_result_or_none() {
     let dir = tempfile::tempdir().unwrap();
     let group = GroupId(3);
     let mut rig = GroupRig::from_store(GroupStore::open(open_db(dir.path()), group).unwrap());
-    rig.run(create_bucket_command(BUCKET)).unwrap();
-    rig.put_chunks("chunks", &[5; 900]);
+    rig.apply_command(create_bucket_command(BUCKET)).unwrap();
+    rig.put_chunked_object("chunks", &[5; 900]);
     rig.put_bytes("inline", b"bytes");
     rig.set_setting(BucketSetting::Policy, Some(b"policy")).unwrap();
-    rig.run(create_bucket_command(BucketId(8))).unwrap();
+    rig.apply_command(create_bucket_command(BucketId(8))).unwrap();
     let upload = rig.start_upload("parts");
     let parts = vec![rig.upload_part("parts", upload, 1, &[7; 300]), rig.upload_part("parts", upload, 2, &[7; 300])];
     rig.complete_upload("parts", upload, parts, 4200).unwrap();

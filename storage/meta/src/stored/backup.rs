@@ -54,7 +54,7 @@ pub(crate) struct FrameChain {
 }
 
 impl FrameChain {
-    pub(crate) fn push(&mut self, frame: &[u8]) {
+    pub(crate) fn advance_past_frame(&mut self, frame: &[u8]) {
         *self = Self { frames: self.frames.saturating_add(1), digest: *blake3::hash(frame).as_bytes() };
     }
 }

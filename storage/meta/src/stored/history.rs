@@ -108,7 +108,7 @@ pub(crate) struct HistoryRow<T>(pub Option<T>);
 impl<T: StoredValue> StoredValue for HistoryRow<T> {
     const TYPE_NAME: &'static str = "history row";
 
-    /// Always fails, because rows are written as [`EncodedRow`].
+    /// Always fails, because rows are written as [`EncodedHistoryRow`].
     fn write(&self, _: Vec<u8>) -> postcard::Result<Vec<u8>> {
         Err(postcard::Error::WontImplement)
     }
@@ -124,9 +124,9 @@ impl<T: StoredValue> StoredValue for HistoryRow<T> {
 
 /// A [`HistoryRow`] whose version is not decoded. Empty if the key had no current version.
 #[derive(Debug, Default)]
-pub(crate) struct EncodedRow(pub Vec<u8>);
+pub(crate) struct EncodedHistoryRow(pub Vec<u8>);
 
-impl StoredValue for EncodedRow {
+impl StoredValue for EncodedHistoryRow {
     const TYPE_NAME: &'static str = "history row";
 
     fn write(&self, mut out: Vec<u8>) -> postcard::Result<Vec<u8>> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::stored;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PendingWrite {
+pub(crate) struct StoredPendingWrite {
     pub hash: [u8; 32],
     /// The disks that had fsynced their pieces at the commit.
     pub known: Vec<DiskId>,
@@ -21,7 +21,7 @@ pub(crate) struct PendingCounts {
 }
 
 stored! {
-    PendingWrite, "pending write";
+    StoredPendingWrite, "pending write";
     PendingCounts, "count of pending writes";
 }
 
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn the_formats_are_pinned() {
-        let write = PendingWrite { hash: [7; 32], known: vec![DiskId([8; 16])] };
+        let write = StoredPendingWrite { hash: [7; 32], known: vec![DiskId([8; 16])] };
         assert_eq!(encode(&write).unwrap(), [&[1][..], &[7; 32], &[1], &[8; 16]].concat());
         assert_eq!(encode(&PendingCounts { generation: 2, current: 3, previous: 4 }).unwrap(), [1, 2, 3, 4]);
     }

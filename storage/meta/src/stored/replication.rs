@@ -70,7 +70,7 @@ impl DestinationQueue {
 
     /// Returns the database key of a version's entry.
     pub(crate) fn entry_key(&self, keys: &KeyBuilder, key: &str, version: VersionId) -> DbKey {
-        keys.queue_entry(self.id, self.generation, key, version)
+        keys.queue_entry_key(self.id, self.generation, key, version)
     }
 
     /// Returns the key range from the first entry on; `None` if the queue is empty.
@@ -185,8 +185,8 @@ mod tests {
         let bucket = "0000000000000007";
         let version = "000000000000012c00000002";
         let queue = format!("{group}91{bucket}{version}01");
-        let entry = keys.queue_entry(ID, 3, "k\0", VERSION).bytes;
-        let age = keys.queue_age(ID, (4, 5)).bytes;
+        let entry = keys.queue_entry_key(ID, 3, "k\0", VERSION).bytes;
+        let age = keys.queue_age_key(ID, (4, 5)).bytes;
         assert_eq!(hex::encode(keys.replication_state(ID.bucket).bytes), format!("{group}90{bucket}"));
         assert_eq!(hex::encode(&entry), format!("{queue}0100000000000000036b00ff0001{version}"));
         assert_eq!(hex::encode(&age), format!("{queue}0200000000000000040000000000000005"));

@@ -193,7 +193,7 @@ fn a_disk_that_its_siblings_forgot_is_left_out_only_if_the_map_agrees() {
     let ids = form_cluster(&paths);
     for (state, is_left_out) in [(DiskState::Removed, true), (DiskState::Active, false)] {
         let siblings = ids[0].siblings[..1].to_vec();
-        let lives = Incarnation::extend_history(&ids[0].lives, 9);
+        let lives = Incarnation::history_with_new_incarnation(&ids[0].lives, 9);
         DiskIdentity { formed: true, siblings, lives, ..ids[0].clone() }.write(&paths[0]).unwrap();
         let disks = vec![DiskEntry { id: ids[1].disk, node: ids[1].node, weight: 1, state }];
         SavedClusterState { map: ClusterMap { disks, ..ClusterMap::default() }, places: Vec::new() }

@@ -130,7 +130,7 @@ async fn reload_certificates_loop(
     let mut is_failing = false;
     let mut timer = ReloadTimer::new(RELOAD_INTERVAL);
     loop {
-        timer.wait().await;
+        timer.wait_for_poll_or_reload().await;
         let Some(credentials) = credentials.upgrade() else { return };
         let files = files.clone();
         let Ok(loaded) = runtime::spawn_blocking(move || files.load()).await else { continue };
@@ -183,7 +183,7 @@ fn parse_certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'sta
 }
 
 fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, StartError> {
-    let pem = TextFile::open(path, MAX_FILE_LEN).and_then(|file| file.decode_pem());
+    let pem = TextFile::read_bounded(path, MAX_FILE_LEN).and_then(|file| file.decode_pem());
     Ok(Zeroizing::new(pem.map_err(|error| unusable_file_error(path, error.problem))?.as_bytes().to_vec()))
 }
 

@@ -201,7 +201,7 @@ pub fn read(directory: &Path) -> Result<DirectoryContents, StartError> {
 
 /// Returns the bytes of a directory's `cairn.json`. Fails if the file is too long to be an identity.
 pub fn read_bytes(directory: &Path) -> std::io::Result<Vec<u8>> {
-    match TextFile::open(&directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE_LEN).map_err(|error| error.problem) {
+    match TextFile::read_bounded(&directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE_LEN).map_err(|error| error.problem) {
         Ok(file) => Ok(file.bytes().to_vec()),
         Err(TextProblem::Io(error)) => Err(error),
         Err(problem) => Err(std::io::Error::other(problem)),

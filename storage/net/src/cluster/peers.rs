@@ -296,7 +296,7 @@ impl PeerTable {
     }
 
     /// Checks that the sender of a heartbeat is the only running process of its node.
-    pub(super) fn check_sender(&self, node: &NodeEntry, session: u64) -> Result<(), HeartbeatConflict> {
+    pub(super) fn reject_duplicate_process(&self, node: &NodeEntry, session: u64) -> Result<(), HeartbeatConflict> {
         let is_second = if node.id == self.own_node {
             session != self.session
         } else {
@@ -306,7 +306,7 @@ impl PeerTable {
     }
 
     /// Whether a disk that a node reports is a stale copy.
-    pub(super) fn is_stale(&self, report: &DiskHeartbeatState) -> bool {
+    pub(super) fn is_stale_disk_copy(&self, report: &DiskHeartbeatState) -> bool {
         self.disk_locations
             .get(&report.id)
             .is_some_and(|location| stale_reason(location, &report.lives, report.began).is_some())
@@ -326,7 +326,7 @@ impl PeerTable {
     /// # Errors
     /// See [`HeartbeatConflict`]. The whole heartbeat is then ignored.
     pub fn process_heartbeat(&mut self, heartbeat: &FullHeartbeat, is_response: bool) -> Result<(), HeartbeatConflict> {
-        self.check_sender(&heartbeat.node, heartbeat.session)?;
+        self.reject_duplicate_process(&heartbeat.node, heartbeat.session)?;
         if heartbeat.node.id == self.own_node {
             return Ok(());
         }
@@ -339,7 +339,7 @@ impl PeerTable {
             synced: report.synced.max(report.began),
         };
         let (stale_disks, disks): (Vec<&DiskHeartbeatState>, Vec<&DiskHeartbeatState>) =
-            heartbeat.disks.iter().partition(|report| self.is_stale(report));
+            heartbeat.disks.iter().partition(|report| self.is_stale_disk_copy(report));
         let (disks, places): (Vec<DiskHeartbeatState>, Vec<DiskLocation>) =
             disks.into_iter().map(|report| (report.clone(), location_of(report))).unzip();
         let reported = heartbeat.old_copies.iter().cloned();
@@ -367,7 +367,7 @@ impl PeerTable {
         for location in places {
             self.mark_local_disk_if_stale(&location);
             self.reported_addresses.remove(&location.disk);
-            self.record_location(location);
+            self.record_location_unless_older(location);
         }
         // The previous loop handled the sender's own disks; this one handles those of other nodes.
         for location in heartbeat.places.iter().filter(|location| location.node != heartbeat.node.id) {
@@ -380,12 +380,12 @@ impl PeerTable {
     /// Records the location of a local disk, and marks the disk as up.
     pub fn record_local_disk_up(&mut self, location: DiskLocation) {
         self.last_up_at.insert(location.disk, Instant::now());
-        self.record_location(location);
+        self.record_location_unless_older(location);
     }
 
     /// Records how far a local disk's metadata is durable, without marking the disk as up.
     pub fn record_local_sync_position(&mut self, location: DiskLocation) {
-        self.record_location(location);
+        self.record_location_unless_older(location);
     }
 
     /// Records that local disks are up, so that one that fails gets the same timeout as a remote disk.
@@ -396,7 +396,7 @@ impl PeerTable {
 
     /// Records a disk's location. The recorded incarnation never decreases, nor does the durable position of its
     /// metadata within an incarnation.
-    fn record_location(&mut self, location: DiskLocation) {
+    fn record_location_unless_older(&mut self, location: DiskLocation) {
         let synced = match self.disk_locations.get(&location.disk) {
             Some(known) if known.life.incarnation > location.life.incarnation => return,
             Some(known) if known.life == location.life => location.synced.max(known.synced),
@@ -415,7 +415,7 @@ impl PeerTable {
                 self.reported_addresses.insert(location.disk, location.address.clone());
             }
             Some(known) if known.life != location.life => {}
-            _ => self.record_location(location.clone()),
+            _ => self.record_location_unless_older(location.clone()),
         }
     }
 
@@ -515,7 +515,7 @@ impl PeerTable {
     }
 
     /// Returns each other node's last reported state, and whether it is up.
-    pub fn node_reports(&self) -> Vec<NodeHeartbeatState> {
+    pub fn heartbeat_states(&self) -> Vec<NodeHeartbeatState> {
         let report = |(id, peer): (&NodeId, &PeerNode)| NodeHeartbeatState {
             id: *id,
             up: peer.is_up(),

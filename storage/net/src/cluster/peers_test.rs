@@ -1,5 +1,5 @@
 use cairn_storage_base::types::{ClusterId, NodeEntry};
-use cairn_storage_testing::fixtures::disk;
+use cairn_storage_testing::fixtures::disk_id;
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn heartbeat(node: u64, session: u64, disks: &[(u8, u64)]) -> FullHeartbeat {
             .map(|(number, incarnation)| DiskHeartbeatState {
                 lives: incarnations(*incarnation),
                 chunks: 0,
-                ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk(*number), 1, 1)
+                ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk_id(*number), 1, 1)
             })
             .collect(),
         old_copies: Vec::new(),
@@ -36,9 +36,9 @@ fn a_disk_that_moved_is_found_where_it_started_last() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
     peers.process_heartbeat(&heartbeat(3, 1, &[(7, 4)]), true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "node3:1");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node3:1");
     peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "node3:1");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node3:1");
     assert!(peers.refused_nodes()[0].why.contains("older copy"));
 }
 
@@ -47,9 +47,9 @@ fn the_most_recently_elected_of_two_claimed_leaders_wins() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     let group = GroupId(1);
     for (replica, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2), (3, 7, 3), (2, 7, 3)] {
-        let lead = LeaderClaim { group, term, replica: ReplicaId(replica), disk: disk(replica as u8) };
+        let lead = LeaderClaim { group, term, replica: ReplicaId(replica), disk: disk_id(replica as u8) };
         peers.process_heartbeat(&FullHeartbeat { leads: vec![lead], ..heartbeat(10 - replica, 1, &[]) }, true).unwrap();
-        assert_eq!(peers.reported_leader(group), Some((ReplicaId(believed), disk(believed as u8))));
+        assert_eq!(peers.reported_leader(group), Some((ReplicaId(believed), disk_id(believed as u8))));
     }
     assert_eq!(peers.reported_leader(GroupId(2)), None);
 }
@@ -61,17 +61,17 @@ fn a_copy_of_a_disk_and_a_node_that_runs_twice_are_refused() {
     let mut copy = heartbeat(3, 1, &[(7, 3)]);
     copy.disks[0].lives[2].instance = 5;
     peers.process_heartbeat(&copy, true).unwrap();
-    assert_eq!((peers.remote_disk_addresses()[&disk(7)].as_str(), peers.refused_nodes().len()), ("node2:1", 1));
+    assert_eq!((peers.remote_disk_addresses()[&disk_id(7)].as_str(), peers.refused_nodes().len()), ("node2:1", 1));
     // After a restart the copy is still rejected, and so are its messages.
     copy.disks[0].lives.push(Incarnation { incarnation: 4, instance: 6 });
     peers.process_heartbeat(&copy, true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "node2:1");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node2:1");
     let check_sender =
-        |incarnation, instance| peers.check_sender_incarnation(disk(7), Incarnation { incarnation, instance });
+        |incarnation, instance| peers.check_sender_incarnation(disk_id(7), Incarnation { incarnation, instance });
     assert_eq!(check_sender(3, 103), Ok(()));
-    assert_eq!(check_sender(2, 102), Err(StaleContextError::OldDisk(disk(7))));
-    assert_eq!(check_sender(3, 5), Err(StaleContextError::OldDisk(disk(7))));
-    assert_eq!(check_sender(4, 6), Err(StaleContextError::UnknownLife(disk(7))));
+    assert_eq!(check_sender(2, 102), Err(StaleContextError::OldDisk(disk_id(7))));
+    assert_eq!(check_sender(3, 5), Err(StaleContextError::OldDisk(disk_id(7))));
+    assert_eq!(check_sender(4, 6), Err(StaleContextError::UnknownLife(disk_id(7))));
     assert_eq!(
         peers.process_heartbeat(&heartbeat(2, 9, &[(7, 4)]), false),
         Err(HeartbeatConflict::SameNode(NodeId(2)))
@@ -94,7 +94,7 @@ fn a_node_may_change_its_address_as_soon_as_its_previous_process_has_exited() {
     );
     peers.record_process_exit(NodeId(2), 1);
     assert_eq!(peers.process_heartbeat(&moved, false), Ok(()));
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], moved.node.address);
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], moved.node.address);
 }
 
 #[test]
@@ -102,10 +102,10 @@ fn a_disk_of_this_node_is_silent_since_it_was_last_up_and_not_since_it_was_opene
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     peers.record_local_disk_up(disk_location(&incarnations(1)));
     let hour = Duration::from_secs(60 * 60);
-    peers.last_up_at.insert(disk(7), Instant::now().checked_sub(hour).unwrap());
-    assert!(peers.time_since_last_up(disk(7)) >= hour);
-    peers.mark_local_disks_up([disk(7)].into_iter());
-    assert!(peers.time_since_last_up(disk(7)) < hour);
+    peers.last_up_at.insert(disk_id(7), Instant::now().checked_sub(hour).unwrap());
+    assert!(peers.time_since_last_up(disk_id(7)) >= hour);
+    peers.mark_local_disks_up([disk_id(7)].into_iter());
+    assert!(peers.time_since_last_up(disk_id(7)) < hour);
 }
 
 #[test]
@@ -113,16 +113,16 @@ fn an_incoming_heartbeat_locates_a_node_but_does_not_mark_it_up() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), false).unwrap();
     assert!(peers.remote_disks_up().is_empty());
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "node2:1");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node2:1");
     peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
-    assert!(peers.remote_disks_up().contains(&disk(7)));
+    assert!(peers.remote_disks_up().contains(&disk_id(7)));
 }
 
 #[test]
 fn second_hand_reports_spread_addresses_but_not_new_incarnations() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     let place = |incarnation, address: &str| DiskLocation {
-        disk: disk(7),
+        disk: disk_id(7),
         node: NodeId(3),
         address: address.to_owned(),
         life: Incarnation { incarnation, instance: 1 },
@@ -131,14 +131,14 @@ fn second_hand_reports_spread_addresses_but_not_new_incarnations() {
     let mut report = heartbeat(2, 1, &[]);
     report.places = vec![place(5, "new")];
     peers.process_heartbeat(&report, true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "new");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     report.places = vec![place(4, "old")];
     peers.process_heartbeat(&report, true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "new");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     // A newer incarnation must announce itself, but its address is contacted.
     report.places = vec![place(6, "newest")];
     peers.process_heartbeat(&report, true).unwrap();
-    assert_eq!(peers.remote_disk_addresses()[&disk(7)], "new");
+    assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     assert!(peers.heartbeat_targets(&ClusterMap::default(), &[], "").contains("newest"));
 }
 
@@ -152,13 +152,13 @@ fn a_node_cannot_validate_its_own_stale_disk_through_its_location_list() {
     image.node.address = "node2:1".to_owned();
     let address = "node2:1".to_owned();
     let life = Incarnation { incarnation: 4, instance: 104 };
-    image.places = vec![DiskLocation { disk: disk(7), node: NodeId(2), address, life, synced: 10 }];
+    image.places = vec![DiskLocation { disk: disk_id(7), node: NodeId(2), address, life, synced: 10 }];
     peers.process_heartbeat(&image, true).unwrap();
     image.disks = heartbeat(2, 2, &[(7, 4)]).disks;
     image.disks[0].began = 10;
     peers.process_heartbeat(&image, true).unwrap();
     assert_eq!((peers.refused_nodes().len(), peers.remote_disks_up().len()), (1, 0));
-    assert_eq!(peers.check_sender_incarnation(disk(7), life), Err(StaleContextError::UnknownLife(disk(7))));
+    assert_eq!(peers.check_sender_incarnation(disk_id(7), life), Err(StaleContextError::UnknownLife(disk_id(7))));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn the_newest_readable_saved_map_is_loaded() {
 #[test]
 fn a_local_disk_is_stale_if_peers_have_seen_a_newer_state() {
     let place = |incarnation, instance, synced| DiskLocation {
-        disk: disk(7),
+        disk: disk_id(7),
         node: NodeId(1),
         address: "here".to_owned(),
         life: Incarnation { incarnation, instance },
@@ -190,7 +190,7 @@ fn a_local_disk_is_stale_if_peers_have_seen_a_newer_state() {
         let mut report = heartbeat(2, 1, &[]);
         report.places = vec![place];
         peers.process_heartbeat(&report, true).unwrap();
-        peers.stale_copy_reason(disk(7)).is_some()
+        peers.stale_copy_reason(disk_id(7)).is_some()
     };
     assert!(!stale_reason_after(place(2, 102, 900), &incarnations(3), 900));
     assert!(stale_reason_after(place(4, 104, 0), &incarnations(3), 900), "it was started since");
@@ -206,20 +206,20 @@ fn a_local_disk_is_stale_if_peers_have_seen_a_newer_state() {
     // What sibling disks remember also counts, as does the context of a request.
     let mut peers = PeerTable::new(NodeId(1), 1, vec![place(4, 104, 0)]);
     peers.register_local_disk(self::disk_location(&incarnations(3)), &incarnations(3), 0);
-    assert!(peers.stale_copy_reason(disk(7)).is_some());
+    assert!(peers.stale_copy_reason(disk_id(7)).is_some());
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     peers.register_local_disk(self::disk_location(&incarnations(3)), &incarnations(3), 0);
-    assert_eq!(peers.check_target_incarnation(disk(7), Incarnation { incarnation: 2, instance: 102 }), Ok(()));
+    assert_eq!(peers.check_target_incarnation(disk_id(7), Incarnation { incarnation: 2, instance: 102 }), Ok(()));
     assert_eq!(
-        peers.check_target_incarnation(disk(7), Incarnation { incarnation: 4, instance: 9 }),
-        Err(StaleContextError::OldDisk(disk(7)))
+        peers.check_target_incarnation(disk_id(7), Incarnation { incarnation: 4, instance: 9 }),
+        Err(StaleContextError::OldDisk(disk_id(7)))
     );
-    assert!(peers.stale_copy_reason(disk(7)).is_some());
+    assert!(peers.stale_copy_reason(disk_id(7)).is_some());
 }
 
 fn disk_location(lives: &[Incarnation]) -> DiskLocation {
     let life = *lives.last().unwrap();
-    DiskLocation { disk: disk(7), node: NodeId(1), address: "here".to_owned(), life, synced: 0 }
+    DiskLocation { disk: disk_id(7), node: NodeId(1), address: "here".to_owned(), life, synced: 0 }
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_disk_that_lost_its_metadata_is_not_a_stale_copy_at_its_next_start() {
     };
     for (count, began, synced) in [(1, 0, 900), (2, 0, 50), (3, 60, 0), (4, 70, 80)] {
         peers.process_heartbeat(&report(count, began, synced), true).unwrap();
-        assert!(peers.refused_nodes().is_empty() && peers.remote_disks_up().contains(&disk(7)), "{count}");
+        assert!(peers.refused_nodes().is_empty() && peers.remote_disks_up().contains(&disk_id(7)), "{count}");
     }
     peers.process_heartbeat(&report(5, 79, 0), true).unwrap();
     assert_eq!((peers.refused_nodes().len(), peers.remote_disks_up().len()), (1, 0));

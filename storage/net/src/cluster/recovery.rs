@@ -151,7 +151,7 @@ impl RecoveryRecord {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_testing::fixtures::disk;
+    use cairn_storage_testing::fixtures::disk_id;
     use std::sync::Arc;
 
     use cairn_storage_base::types::{
@@ -162,15 +162,16 @@ mod tests {
     use super::*;
 
     fn sole_voter(group: GroupId, replica: ReplicaId) -> SoleVoter {
-        SoleVoter { group, replica, disk: disk(1), voters: 3 }
+        SoleVoter { group, replica, disk: disk_id(1), voters: 3 }
     }
 
-    fn map() -> ClusterMap {
-        let voters = |first: u64| (1..=3).map(|number| (ReplicaId(first + u64::from(number)), disk(number))).collect();
+    fn sample_map() -> ClusterMap {
+        let voters =
+            |first: u64| (1..=3).map(|number| (ReplicaId(first + u64::from(number)), disk_id(number))).collect();
         let mut groups = vec![GroupEntry::new(ROOT_GROUP, voters(0)), GroupEntry::new(GroupId(1), voters(10))];
-        groups[1].joining.push(JoiningReplica { replica: ReplicaId(20), disk: disk(4), replaces: None });
+        groups[1].joining.push(JoiningReplica { replica: ReplicaId(20), disk: disk_id(4), replaces: None });
         let entry = |number: u8| DiskEntry {
-            id: disk(number),
+            id: disk_id(number),
             node: NodeId(u64::from(number)),
             weight: 1,
             state: DiskState::Active,
@@ -193,18 +194,18 @@ mod tests {
         let paths = [directory.path().join("none"), directory.path().to_owned()];
         assert_eq!(RecoveryRecord::load(&paths), None);
         let alone = vec![sole_voter(ROOT_GROUP, ReplicaId(1)), sole_voter(GroupId(1), ReplicaId(11))];
-        let recovery = RecoveryRecord { alone, lost: vec![disk(2), disk(3)], generation: Some(7) };
+        let recovery = RecoveryRecord { alone, lost: vec![disk_id(2), disk_id(3)], generation: Some(7) };
         recovery.save(&paths[1]).unwrap();
         assert_eq!(RecoveryRecord::load(&paths), Some(recovery.clone()));
-        let changed = recovery.apply_to_map(&map(), &map());
+        let changed = recovery.apply_to_map(&sample_map(), &sample_map());
         assert_eq!(changed.generation.last_recovery().map(|last| (last.id, last.last)), Some((7, Epoch(3))));
         assert_eq!(changed.epoch, Epoch(3 + EPOCH_GAP));
-        assert_eq!(recovery.apply_to_map(&changed, &map()), changed, "once only");
+        assert_eq!(recovery.apply_to_map(&changed, &sample_map()), changed, "once only");
         assert!(
             changed
                 .groups
                 .iter()
-                .all(|group| group.all_replicas().count() == 1 && group.all_replicas().all(|(_, on)| on == disk(1)))
+                .all(|group| group.all_replicas().count() == 1 && group.all_replicas().all(|(_, on)| on == disk_id(1)))
         );
         assert_eq!(changed.nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), [1, 4]);
         assert_eq!(changed.disks[1].state, DiskState::Removed);
@@ -217,27 +218,30 @@ mod tests {
     fn a_voter_that_has_left_since_does_not_come_back() {
         let alone = vec![sole_voter(GroupId(1), ReplicaId(9))];
         let recovery = RecoveryRecord { alone, lost: Vec::new(), generation: None };
-        let map = map();
+        let map = sample_map();
         assert_eq!(recovery.apply_to_map(&map, &map), map);
     }
 
     #[test]
     fn recovery_builds_on_the_newest_map_that_the_node_knows() {
-        let mut newest_map = ClusterMap { epoch: Epoch(9), ..map() };
+        let mut newest_map = ClusterMap { epoch: Epoch(9), ..sample_map() };
         newest_map.groups[0].replicas[0].0 = ReplicaId(9 << 16);
         let survivor = sole_voter(ROOT_GROUP, ReplicaId(9 << 16));
         let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
-        let changed = recovery.apply_to_map(&map(), &newest_map);
+        let changed = recovery.apply_to_map(&sample_map(), &newest_map);
         assert_eq!(changed.epoch, Epoch(9 + EPOCH_GAP));
-        assert_eq!(changed.groups[0].replicas, [(ReplicaId(9 << 16), disk(1))]);
+        assert_eq!(changed.groups[0].replicas, [(ReplicaId(9 << 16), disk_id(1))]);
         // A map from another recovery is not used as the base: that is a different cluster.
         let other = RecoveryRecord { alone: Vec::new(), lost: Vec::new(), generation: Some(2) }
             .apply_to_map(&newest_map, &newest_map);
-        assert_eq!(recovery.apply_to_map(&map(), &other).epoch, Epoch(3 + EPOCH_GAP));
+        assert_eq!(recovery.apply_to_map(&sample_map(), &other).epoch, Epoch(3 + EPOCH_GAP));
         // The voter was allotted by a lost map, so no surviving map lists it.
         let survivor = sole_voter(ROOT_GROUP, ReplicaId(12 << 16));
         let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
-        assert_eq!(recovery.apply_to_map(&map(), &newest_map).groups[0].replicas, [(ReplicaId(12 << 16), disk(1))]);
+        assert_eq!(
+            recovery.apply_to_map(&sample_map(), &newest_map).groups[0].replicas,
+            [(ReplicaId(12 << 16), disk_id(1))]
+        );
         assert!(
             !controller::is_replica_known_by(ReplicaId(12 << 16), &changed),
             "it must not be taken for one that left"
@@ -248,11 +252,11 @@ mod tests {
     fn recovery_keeps_the_newest_layout_under_an_unused_epoch() {
         let table =
             Arc::new(PlacementTable::new(vec![PlacementRow { epoch: Epoch(8), ..PlacementRow::default() }]).unwrap());
-        let mut newest_map = ClusterMap { epoch: Epoch(9), ..map() };
+        let mut newest_map = ClusterMap { epoch: Epoch(9), ..sample_map() };
         newest_map.layout.copies = Some(table.clone());
         newest_map.layout.shards = Some(ShardTable { scheme: ErasureScheme::new(2, 2).unwrap(), table });
-        let recovery = RecoveryRecord { alone: Vec::new(), lost: vec![disk(2)], generation: Some(1) };
-        let root_map = ClusterMap { cluster: newest_map.cluster, ..map() };
+        let recovery = RecoveryRecord { alone: Vec::new(), lost: vec![disk_id(2)], generation: Some(1) };
+        let root_map = ClusterMap { cluster: newest_map.cluster, ..sample_map() };
         let recovered = root_map.to_successor(recovery.apply_to_map(&root_map, &newest_map)).unwrap();
         assert_eq!(recovered.layout.shards, newest_map.layout.shards);
         let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
@@ -266,9 +270,9 @@ mod tests {
 
     #[test]
     fn a_recovery_record_of_release_0_1_0_is_read_with_a_stable_id() {
-        let v1 = postcard::to_extend(&(vec![sole_voter(ROOT_GROUP, ReplicaId(1))], vec![disk(2)]), vec![1]).unwrap();
+        let v1 = postcard::to_extend(&(vec![sole_voter(ROOT_GROUP, ReplicaId(1))], vec![disk_id(2)]), vec![1]).unwrap();
         let read = RecoveryRecord::decode(&v1).unwrap();
-        assert_eq!((read.alone.len(), read.lost.as_slice()), (1, &[disk(2)][..]));
+        assert_eq!((read.alone.len(), read.lost.as_slice()), (1, &[disk_id(2)][..]));
         assert!(read.generation.is_some());
         assert_eq!(RecoveryRecord::decode(&v1), Some(read));
     }

@@ -307,7 +307,7 @@ impl PeerTable {
     ) -> Result<HeartbeatChanges, HeartbeatConflict> {
         let node = beat.node.id;
         let mut changes = HeartbeatChanges::default();
-        self.check_sender(&beat.node, beat.version.session)?;
+        self.reject_duplicate_process(&beat.node, beat.version.session)?;
         if node == self.own_node {
             return Ok(changes);
         }
@@ -367,7 +367,8 @@ impl PeerTable {
         changes: &mut HeartbeatChanges,
     ) -> Result<Vec<DiskId>, HeartbeatConflict> {
         let node = node_state.node.id;
-        let rejected: Vec<_> = node_state.disks.iter().filter(|disk| self.is_stale(disk)).map(|disk| disk.id).collect();
+        let rejected: Vec<_> =
+            node_state.disks.iter().filter(|disk| self.is_stale_disk_copy(disk)).map(|disk| disk.id).collect();
         let previous = self.nodes.get(&node);
         changes
             .disks
@@ -428,7 +429,7 @@ impl PeerTable {
         // Stale disks of another process mean that either the relay lags or the disks are copies.
         let is_doubtful = is_other_process
             && !self.has_new_incarnation(&node_state)
-            && node_state.disks.iter().any(|disk: &DiskHeartbeatState| self.is_stale(disk));
+            && node_state.disks.iter().any(|disk: &DiskHeartbeatState| self.is_stale_disk_copy(disk));
         // A relay that hears from the node itself keeps the counters, which a summary lacks.
         let is_heard_directly = self.relaying.relay_since.is_some() && self.is_node_responding(node);
         if is_other_process && !is_doubtful && !is_heard_directly {

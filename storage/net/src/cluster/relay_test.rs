@@ -169,7 +169,7 @@ impl RelayTestCluster {
         own.session = self.random.random();
         self.peers[node] = PeerTable::new(node_id(node), own.session, Vec::new());
         for report in &mut own.disks {
-            (report.lives, report.began) = (Incarnation::extend_history(&report.lives, 0), report.synced);
+            (report.lives, report.began) = (Incarnation::history_with_new_incarnation(&report.lives, 0), report.synced);
         }
         for (place, report) in disk_locations(own).into_iter().zip(&own.disks) {
             self.peers[node].register_local_disk(place, &report.lives, report.began);
@@ -258,7 +258,10 @@ async fn new_relays_take_over_without_counting_anyone_as_silent() {
         assert!((0..20).all(|node| cluster.peers[20].time_since_last_up(disk(node, 0)) <= Duration::from_secs(1)));
     }
     assert!(
-        cluster.peers[20].node_reports().iter().all(|node| node.up && node.disks[0].settled && node.epoch == Epoch(1))
+        cluster.peers[20]
+            .heartbeat_states()
+            .iter()
+            .all(|node| node.up && node.disks[0].settled && node.epoch == Epoch(1))
     );
     assert!(cluster.peers[0].depends_on_relays() && !cluster.peers[20].depends_on_relays());
 }

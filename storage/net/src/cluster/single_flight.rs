@@ -31,7 +31,7 @@ impl SingleFlight {
 
     /// Waits for a run that began after this call, and returns whether it succeeded within `timeout` of the call. Runs
     /// `operation` unless another caller's run qualifies. A cancelled run counts for nobody.
-    pub async fn run(&self, timeout: Duration, operation: impl Future<Output = bool>) -> bool {
+    pub async fn run_or_share_later_run(&self, timeout: Duration, operation: impl Future<Output = bool>) -> bool {
         let earlier_runs = self.started_runs.load(Ordering::SeqCst);
         let shared = async {
             let mut last = self.last_run.lock().await;
@@ -67,7 +67,7 @@ mod tests {
             tokio::time::sleep(SECOND / 100).await;
             true
         };
-        assert_eq!(join_all((0..50).map(|_| flight.run(SECOND, operation()))).await, [true; 50]);
+        assert_eq!(join_all((0..50).map(|_| flight.run_or_share_later_run(SECOND, operation()))).await, [true; 50]);
         let starts = starts.lock();
         assert_eq!(starts.len(), 2, "the first caller's run, and one for those that arrived during it");
         assert!(starts[1] - starts[0] >= SECOND / 10);
@@ -76,7 +76,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_run_that_times_out_leaves_the_work_to_the_next_caller() {
         let flight = SingleFlight::new(Duration::ZERO);
-        let results = tokio::join!(flight.run(SECOND, std::future::pending()), flight.run(2 * SECOND, async { true }));
+        let results = tokio::join!(
+            flight.run_or_share_later_run(SECOND, std::future::pending()),
+            flight.run_or_share_later_run(2 * SECOND, async { true })
+        );
         assert_eq!(results, (false, true));
     }
 }

@@ -117,7 +117,7 @@ mod tests {
             Self { batcher: QueryBatcher::new(3), sent: Arc::default() }
         }
 
-        async fn submit(&self, query: u32) {
+        async fn submit_and_assert_echo(&self, query: u32) {
             let sent = self.sent.clone();
             let send = move |queries: Vec<u32>| async move {
                 sent.lock().push(queries.clone());
@@ -150,7 +150,7 @@ mod tests {
     async fn concurrent_queries_form_bounded_batches_that_do_not_wait_out_a_long_round_trip() {
         let echo = EchoBatcher::new();
         let started = Instant::now();
-        join_all((0..7).map(|query| echo.submit(query))).await;
+        join_all((0..7).map(|query| echo.submit_and_assert_echo(query))).await;
         assert_eq!(echo.sent_batches(), [vec![0], vec![1], vec![2, 3, 4], vec![5, 6]]);
         assert!(started.elapsed() < ROUND_TRIP + 5 * MAX_BATCH_DELAY);
     }
@@ -168,7 +168,11 @@ mod tests {
     async fn a_query_never_joins_a_batch_that_was_sent() {
         let echo = EchoBatcher::new();
         echo.block_all_slots();
-        tokio::join!(echo.submit(7), echo.submit(7), sleep(ROUND_TRIP / 2).then(|()| echo.submit(7)));
+        tokio::join!(
+            echo.submit_and_assert_echo(7),
+            echo.submit_and_assert_echo(7),
+            sleep(ROUND_TRIP / 2).then(|()| echo.submit_and_assert_echo(7))
+        );
         assert_eq!(echo.sent_batches(), [vec![7], vec![7, 7]]);
     }
 
@@ -176,10 +180,11 @@ mod tests {
     async fn a_request_lives_as_long_as_any_of_its_callers() {
         let echo = EchoBatcher::new();
         echo.block_all_slots();
-        assert!(echo.submit(0).now_or_never().is_none());
-        let (cancelled, ()) = tokio::join!(timeout(ROUND_TRIP / 2, echo.submit(1)), echo.submit(1));
+        assert!(echo.submit_and_assert_echo(0).now_or_never().is_none());
+        let (cancelled, ()) =
+            tokio::join!(timeout(ROUND_TRIP / 2, echo.submit_and_assert_echo(1)), echo.submit_and_assert_echo(1));
         assert!(cancelled.is_err());
-        assert!(timeout(ROUND_TRIP / 2, echo.submit(2)).await.is_err());
+        assert!(timeout(ROUND_TRIP / 2, echo.submit_and_assert_echo(2)).await.is_err());
         sleep(MAX_BATCH_DELAY).await;
         assert_eq!(echo.sent_batches(), [vec![1, 1], vec![2]]);
         assert_eq!(Arc::strong_count(&echo.sent), 1, "no request is left");

@@ -109,7 +109,7 @@ impl BulkPool {
 
     /// Takes an idle connection to the peer of `origin`, with the disk's permit to occupy it. If there is none, starts
     /// opening one for a later request, limits permitting.
-    pub(super) fn take_connection(
+    pub(super) fn take_idle_or_start_opening(
         self: &Arc<Self>,
         origin: &Arc<NodeConnection>,
     ) -> Option<(BulkConnection, OwnedSemaphorePermit)> {

@@ -125,16 +125,16 @@ impl RpcClient {
         timeout: Duration,
     ) -> Result<RpcResponse, RpcError> {
         let send_result = self.send_request(disk_route, address, method, target, body, Instant::now() + timeout).await;
-        self.check_status(address, send_result).await
+        self.check_status_or_avoid_node(address, send_result).await
     }
 
     /// Converts an error response into a [`RpcError`], and avoids a node that failed or rejected this process.
-    pub(super) async fn check_status(
+    pub(super) async fn check_status_or_avoid_node(
         &self,
         address: &str,
         send_result: Result<RpcResponse, RpcError>,
     ) -> Result<RpcResponse, RpcError> {
-        let response = send_result.inspect_err(|_| self.avoid_node(address))?;
+        let response = send_result.inspect_err(|_| self.avoid_node_for_backoff(address))?;
         let status = response.response.status();
         let headers = response.response.headers();
         if status == StatusCode::OK {
@@ -142,7 +142,7 @@ impl RpcClient {
         }
         if status == StatusCode::UNAUTHORIZED {
             // Further requests to this node would be rejected too.
-            self.avoid_node(address);
+            self.avoid_node_for_backoff(address);
         }
         let code = headers.get(message::ERROR_HEADER).and_then(|code| code.to_str().ok()).map(str::to_owned);
         let text = response.read_bytes(MAX_ERROR_TEXT_LEN).await.unwrap_or_default();
@@ -173,7 +173,7 @@ impl RpcClient {
         lane: ConnectionLane,
         deadline: Instant,
     ) -> Result<ConnectionLease, RpcError> {
-        let lease = timeout_at(deadline, self.pool.lease(address, lane)).await;
+        let lease = timeout_at(deadline, self.pool.acquire_lease(address, lane)).await;
         lease.map_err(|_| RpcError::NotSent(format!("{address}: no connection was free in time")))?
     }
 
@@ -215,8 +215,15 @@ impl RpcClient {
             let body = MultiBufferBody::new(small_body.iter().chain(&buffers).cloned().collect());
             let request = Request::builder().method(&method).uri(target).body(body);
             let mut request = request.map_err(|error| RpcError::NotSent(error.to_string()))?;
-            lease.connection.signer.sign(request.headers_mut(), &method, target, signed, &context, now_ms());
-            request_id::insert_current(request.headers_mut());
+            lease.connection.signer.add_signature_headers(
+                request.headers_mut(),
+                &method,
+                target,
+                signed,
+                &context,
+                now_ms(),
+            );
+            request_id::insert_id_and_priority(request.headers_mut());
             let send_result = timeout_at(deadline, lease.connection.send(request, deadline)).await;
             match send_result.map_err(|elapsed| unreachable_error(&elapsed))? {
                 Ok(response) => return Ok(RpcResponse::new(response, deadline, lease)),

@@ -47,7 +47,7 @@ impl RpcClient {
     }
 
     /// Returns the address of the node that has a remote disk, unless that node is being avoided.
-    pub fn responsive_address(&self, disk: DiskId) -> Option<String> {
+    pub fn disk_address_unless_avoided(&self, disk: DiskId) -> Option<String> {
         self.disk_address(disk).filter(|address| !self.is_avoided(address))
     }
 

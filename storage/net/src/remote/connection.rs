@@ -317,7 +317,7 @@ impl RequestSender {
 }
 
 /// Whether `address` refuses connections. A node listens on its TCP port with every protocol.
-pub async fn refuses_connections(address: &str) -> bool {
+pub async fn probe_connection_refused(address: &str) -> bool {
     let connected = match SIMULATED_NETWORK.get().zip(address.parse().ok()) {
         Some((network, address)) => network.connect(address).await.map(drop),
         None => TcpStream::connect(address).await.map(drop),

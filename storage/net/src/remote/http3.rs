@@ -39,7 +39,7 @@ impl QuicEndpoints {
     ) -> Result<Http3Sender, TransportError> {
         let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         config.transport_config(quic::transport_config_with_window(RESPONSE_WINDOW));
-        let connection = self.endpoint_for(address)?.connect_with(config, address, name)?.await?;
+        let connection = self.get_or_bind_endpoint(address)?.connect_with(config, address, name)?.await?;
         let mut builder = h3::client::builder();
         builder.max_field_section_size(MAX_HEADERS_LEN.into()).send_grease(false);
         let built = builder.build(h3_quinn::Connection::new(connection.clone())).await;
@@ -49,7 +49,7 @@ impl QuicEndpoints {
         Ok(Http3Sender { requests, connection })
     }
 
-    fn endpoint_for(&self, address: SocketAddr) -> io::Result<Endpoint> {
+    fn get_or_bind_endpoint(&self, address: SocketAddr) -> io::Result<Endpoint> {
         let mut endpoint = self.0[usize::from(address.is_ipv6())].lock();
         if let Some(endpoint) = &*endpoint {
             return Ok(endpoint.clone());

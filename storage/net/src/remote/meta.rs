@@ -215,7 +215,7 @@ impl RpcClient {
         // A node that rejected the authentication is not retried.
         let mut auth_failures: Vec<(String, ServiceError)> = Vec::new();
         loop {
-            let mut nodes = self.node_addresses();
+            let mut nodes = self.addresses_by_preference();
             // The leader was already tried, so it goes last.
             nodes.sort_by_cached_key(|node| {
                 (self.is_avoided(node), leader.as_ref().is_some_and(|(_, tried)| tried == node))
@@ -233,7 +233,7 @@ impl RpcClient {
                 }
                 let is_auth_failure = matches!(failure, RpcError::Unauthorized(_));
                 match ServiceError::from(failure) {
-                    ServiceError::Unavailable => self.demote_node(address),
+                    ServiceError::Unavailable => self.try_node_last(address),
                     error if is_auth_failure => auth_failures.push((address.clone(), error)),
                     error => return Err(error),
                 }

@@ -39,7 +39,7 @@ async fn a_node_that_rejects_authentication_is_skipped() {
     let healthy = start_fake_node(StatusCode::OK, wire::encode(&7u32).unwrap()).await;
     let remote = client_for(&[&skewed, &healthy]);
     assert_eq!(remote.send_to_group::<u32>(GROUP, "/", Vec::new()).await.unwrap(), 7);
-    assert_eq!(remote.node_addresses(), [healthy, skewed], "it is asked last for a while");
+    assert_eq!(remote.addresses_by_preference(), [healthy, skewed], "it is asked last for a while");
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ use crate::mdns;
 use crate::wire::map_delta::MapFreshness;
 use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcContext, RpcProtocol, message, path};
 pub use call::RpcError;
-pub use connection::refuses_connections;
+pub use connection::probe_connection_refused;
 
 /// How often the client fetches the cluster map, and which disks are up, from a node.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ async fn connect_to_cluster_unboxed(
     let deadline = Instant::now() + timeout;
     let mut has_warned = false;
     loop {
-        match remote.choose_cluster(addresses).await {
+        match remote.poll_seeds_and_adopt_best(addresses).await {
             Ok(()) => break,
             // A node discovered on the LAN may belong to any cluster.
             Err(RpcError::Unauthorized(text)) if !mdns::is_requested(addresses) => {
@@ -152,7 +152,7 @@ pub async fn resolve_addresses(names: &[String]) -> Vec<String> {
     let mut addresses = Vec::new();
     for name in names {
         if name == mdns::MDNS_JOIN_KEYWORD {
-            addresses.extend(mdns::discovered_addresses());
+            addresses.extend(mdns::start_and_list_discovered());
             continue;
         }
         if name.parse::<std::net::SocketAddr>().is_ok() {
@@ -230,7 +230,7 @@ impl RpcClient {
     }
 
     /// Sets the cluster id and generation that requests carry to those of `map`.
-    pub fn set_cluster(&self, map: &ClusterMap) {
+    pub fn set_cluster_stamp(&self, map: &ClusterMap) {
         *self.cluster_stamp.write() = Some((map.cluster, map.generation.stamp()));
     }
 
@@ -309,7 +309,7 @@ impl RpcClient {
     }
 
     /// Compares the seeds `names`, and adopts the cluster map of the best one.
-    async fn choose_cluster(&self, names: &[String]) -> Result<(), RpcError> {
+    async fn poll_seeds_and_adopt_best(&self, names: &[String]) -> Result<(), RpcError> {
         let mut addresses = resolve_addresses(names).await;
         let seeds = self.poll_seeds(&addresses).await;
         let seed = seeds.best_seed().ok_or_else(|| seeds.summary_error())?;
@@ -328,10 +328,10 @@ impl RpcClient {
     async fn refresh_view(&self, freshness: MapFreshness) -> Result<(), RpcError> {
         let mut failure = None;
         let mut auth_failure = None;
-        for address in self.node_addresses() {
+        for address in self.addresses_by_preference() {
             let view = self.fetch_current_view(&address, freshness).await;
             if view.as_ref().is_ok_and(|view| !has_root_majority(view, None)) {
-                self.demote_node(&address);
+                self.try_node_last(&address);
             }
             match view {
                 Ok(view) => match self.adopt_view(&address, view) {
@@ -341,7 +341,7 @@ impl RpcClient {
                 Err(error @ RpcError::Unauthorized(_)) => auth_failure = Some(error),
                 Err(error) => failure = Some(error),
             }
-            self.demote_node(&address);
+            self.try_node_last(&address);
         }
         // Report an authentication failure only if all nodes rejected this process.
         Err(failure.or(auth_failure).unwrap_or_else(|| RpcError::NotSent("no node address is known".to_owned())))
@@ -367,7 +367,7 @@ impl RpcClient {
         cached.fetched_at = Instant::now();
         cached.up_disks = view.up.iter().copied().collect();
         if relation == GenerationRelation::Newer || view.map.epoch >= cached.map.epoch {
-            self.set_cluster(&view.map);
+            self.set_cluster_stamp(&view.map);
             cached.addresses = disk_addresses(&view, address);
             cached.incarnations = view.places.iter().map(|location| (location.disk, location.life)).collect();
             cached.map = view.map;
@@ -376,7 +376,7 @@ impl RpcClient {
     }
 
     /// Returns all known node addresses, with the demoted and then the avoided ones last.
-    fn node_addresses(&self) -> Vec<String> {
+    fn addresses_by_preference(&self) -> Vec<String> {
         let mut nodes = self.join_addresses.read().clone();
         nodes.extend(self.view.read().addresses.values().cloned());
         let mut seen = HashSet::new();
@@ -390,11 +390,11 @@ impl RpcClient {
         nodes
     }
 
-    fn demote_node(&self, address: &str) {
+    fn try_node_last(&self, address: &str) {
         self.demoted_at.lock().insert(address.to_owned(), Instant::now());
     }
 
-    fn avoid_node(&self, address: &str) {
+    fn avoid_node_for_backoff(&self, address: &str) {
         self.avoided_until.lock().insert(address.to_owned(), Instant::now() + UNRESPONSIVE_BACKOFF);
     }
 
@@ -407,7 +407,7 @@ impl RpcClient {
     }
 
     /// Returns a handle to a remote disk, or `None` if its address is unknown.
-    pub fn repair_disk(self: &Arc<Self>, id: DiskId) -> Option<Arc<dyn RepairService>> {
+    pub fn repair_service(self: &Arc<Self>, id: DiskId) -> Option<Arc<dyn RepairService>> {
         self.disk_address(id)?;
         Some(Arc::new(RemoteDisk { remote: self.clone(), id }))
     }
@@ -437,16 +437,16 @@ impl ClusterDisks for RemoteCluster {
 
     fn refresh_map(&self) -> BoxFuture<'_, ()> {
         let refresh = async { self.0.refresh_view(MapFreshness::Refreshed).await.is_ok() };
-        self.0.extra_refreshes.run(EXTRA_REFRESH_TIMEOUT, refresh).map(drop).boxed()
+        self.0.extra_refreshes.run_or_share_later_run(EXTRA_REFRESH_TIMEOUT, refresh).map(drop).boxed()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
-        let disk = self.0.repair_disk(id)?;
+        let disk = self.0.repair_service(id)?;
         Some(disk)
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        self.0.repair_disk(id)
+        self.0.repair_service(id)
     }
 
     fn is_up(&self, id: DiskId) -> bool {
@@ -479,7 +479,7 @@ impl ClusterDisks for RemoteCluster {
     fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         async move {
             let mut failure = ServiceError::Unavailable;
-            for address in self.0.node_addresses() {
+            for address in self.0.addresses_by_preference() {
                 let response = self.0.call(&address, Method::GET, path::OVERVIEW, RpcBody::Empty, VIEW_TIMEOUT).await;
                 match response {
                     Ok(response) => return Ok(response.read_message(message::MAX_RESPONSE_LEN).await?),

@@ -92,7 +92,7 @@ impl RpcConnectionPool {
     /// Leases a connection to `address` for one request. A new connection is opened in a separate task that survives
     /// the request, because opening may take longer than a heartbeat's timeout, and a later heartbeat can then use the
     /// connection.
-    pub(super) async fn lease(&self, address: &str, lane: ConnectionLane) -> Result<ConnectionLease, RpcError> {
+    pub(super) async fn acquire_lease(&self, address: &str, lane: ConnectionLane) -> Result<ConnectionLease, RpcError> {
         if matches!(self.connector.protocol, RpcProtocol::Plain | RpcProtocol::Http1) {
             return self.lease_exclusive(address.to_owned()).await;
         }

@@ -49,8 +49,11 @@ impl RpcClient {
         let deadline = Instant::now() + VIEW_TIMEOUT;
         let response =
             self.send_request((None, None), address, Method::GET, path::VIEW, RpcBody::Empty, deadline).await?;
-        let view: RoutingView =
-            self.check_status(address, Ok(response)).await?.read_message(message::MAX_RESPONSE_LEN).await?;
+        let view: RoutingView = self
+            .check_status_or_avoid_node(address, Ok(response))
+            .await?
+            .read_message(message::MAX_RESPONSE_LEN)
+            .await?;
         let relation = self.view.read().map.generation.compare_peer(&view.map.generation);
         if relation == GenerationRelation::Newer {
             self.adopt_view(address, view)?;

@@ -53,7 +53,7 @@ impl RpcClient {
 
     /// Fetches the diagnostic reports of all nodes, through the first node that can collect them.
     pub(super) async fn fetch_all_reports(&self) -> Vec<NodeReport> {
-        for (attempt, address) in self.node_addresses().into_iter().enumerate() {
+        for (attempt, address) in self.addresses_by_preference().into_iter().enumerate() {
             if attempt > 0 && self.is_avoided(&address) {
                 break;
             }

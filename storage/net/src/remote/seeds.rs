@@ -33,7 +33,7 @@ pub struct SeedNode {
 
 impl SeedNode {
     /// Whether its cluster cannot be the result of one lost volume, however long ago.
-    fn is_deliberate(&self) -> bool {
+    fn is_multi_node_or_restored(&self) -> bool {
         self.view.map.nodes.len() > 1 || self.formation == FormationStatus::Restored
     }
 }
@@ -59,7 +59,7 @@ impl SeedResponses {
                 is_forming,
                 is_provisional,
                 !has_root_majority(&seed.view, None),
-                !seed.is_deliberate(),
+                !seed.is_multi_node_or_restored(),
             )
         })
     }
@@ -102,7 +102,7 @@ impl SeedResponses {
         mistake.or_else(|| {
             let other = self
                 .foreign_seeds(seed)
-                .find(|other| other.is_deliberate() && seed.formation == FormationStatus::Provisional)?;
+                .find(|other| other.is_multi_node_or_restored() && seed.formation == FormationStatus::Provisional)?;
             let cause = format!(
                 "The node at {} has formed a new cluster alone, but the node at {} belongs to an established one.",
                 seed.address, other.address
@@ -145,7 +145,7 @@ impl RpcClient {
         while let Ok(Some((address, response))) = timeout_at(deadline, pending.next()).await {
             match response {
                 Ok(seed) => {
-                    if seed.is_deliberate() && has_root_majority(&seed.view, None) {
+                    if seed.is_multi_node_or_restored() && has_root_majority(&seed.view, None) {
                         deadline = deadline.min(Instant::now() + SLOW_SEED_TIMEOUT);
                     }
                     seeds.members.push(seed);

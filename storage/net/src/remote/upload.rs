@@ -29,8 +29,9 @@ impl RpcClient {
         if self.pool.protocol() == RpcProtocol::Http2
             && buffers.iter().map(Bytes::len).sum::<usize>() >= bulk::MIN_DEDICATED_UPLOAD_LEN
         {
-            send_result =
-                Box::pin(self.send_dedicated(disk, address, target, buffers.clone(), deadline)).await.transpose();
+            send_result = Box::pin(self.try_send_on_bulk_connection(disk, address, target, buffers.clone(), deadline))
+                .await
+                .transpose();
         }
         let send_result = match send_result {
             Some(send_result) => send_result,
@@ -39,13 +40,13 @@ impl RpcClient {
                     .await
             }
         };
-        self.check_status(address, send_result).await
+        self.check_status_or_avoid_node(address, send_result).await
     }
 
     /// Sends the chunk on a dedicated connection. Returns `None` if it should be sent over HTTP/2 instead, because no
     /// connection was idle or the connection failed. A node that rejects an upload without reading it closes the
     /// connection, and only HTTP/2 reliably delivers its reason.
-    async fn send_dedicated(
+    async fn try_send_on_bulk_connection(
         &self,
         disk: DiskId,
         address: &str,
@@ -55,12 +56,21 @@ impl RpcClient {
     ) -> Result<Option<RpcResponse>, RpcError> {
         let lease = self.lease_connection(address, ConnectionLane::Disk(disk), deadline).await?;
         let Some((pool, peer)) = lease.bulk_pool().zip(lease.connection.http2_peer()) else { return Ok(None) };
-        let Some((mut connection, _disk_slot)) = pool.take_connection(&lease.connection) else { return Ok(None) };
+        let Some((mut connection, _disk_slot)) = pool.take_idle_or_start_opening(&lease.connection) else {
+            return Ok(None);
+        };
         let request = Request::put(target).body(MultiBufferBody::new(buffers));
         let mut request = request.map_err(|error| RpcError::NotSent(error.to_string()))?;
         let context = self.request_context(None, Some(disk));
-        connection.signer.sign(request.headers_mut(), &Method::PUT, target, SignedBody::Chunk, &context, now_ms());
-        request_id::insert_current(request.headers_mut());
+        connection.signer.add_signature_headers(
+            request.headers_mut(),
+            &Method::PUT,
+            target,
+            SignedBody::Chunk,
+            &context,
+            now_ms(),
+        );
+        request_id::insert_id_and_priority(request.headers_mut());
         let exchange =
             timeout_at(deadline, peer.connection_lost.run_until_cancelled(connection.transport.send_request(request)));
         let response = match exchange.await.map_err(|elapsed| unreachable_error(&elapsed))? {

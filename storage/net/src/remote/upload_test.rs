@@ -188,8 +188,12 @@ async fn an_upload_whose_dedicated_connection_fails_is_repeated_over_http2() {
 async fn idle_dedicated_connections_are_closed() {
     let (_server, caller) = start_server(RpcProtocol::Http2).await;
     caller.warm_up().await;
-    let lease =
-        caller.remote.pool.lease(&caller.address.to_string(), pool::ConnectionLane::Disk(caller.disk)).await.unwrap();
+    let lease = caller
+        .remote
+        .pool
+        .acquire_lease(&caller.address.to_string(), pool::ConnectionLane::Disk(caller.disk))
+        .await
+        .unwrap();
     for (max_idle, used) in [(LONG_TIMEOUT, 1), (Duration::ZERO, 0)] {
         let before = caller.dedicated_request_count();
         lease.bulk_pool().unwrap().node.close_idle(max_idle);

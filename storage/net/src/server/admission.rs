@@ -12,7 +12,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use cairn_storage_base::disk_share::IoPriority;
-use cairn_storage_base::request_context::RequestContext;
+use cairn_storage_base::request_context::TaskRequestContext;
 use cairn_storage_base::types::now_ms;
 use futures::future::Either;
 use http::{StatusCode, header};
@@ -126,7 +126,7 @@ async fn admit_with_buffered_body(
     let len = declared_len.unwrap_or(if has_body { max_len } else { 0 }).min(max_len);
     let (parts, body) = request.into_parts();
     let spare = || state.spare_slots.try_take(parts.uri.path());
-    let received = tokio::time::timeout(read_timeout, lane.receive_body(body, len, spare)).await;
+    let received = tokio::time::timeout(read_timeout, lane.admit_and_read_body(body, len, spare)).await;
     let (body, _permit) = received.map_err(|_| RpcRejection::timed_out("timed out reading the request body"))??;
     claims.check_body(SignedBody::Small(&body)).map_err(auth_error_response)?;
     Ok(run_handler(Request::from_parts(parts, Body::from(body)), next).await)
@@ -137,7 +137,7 @@ async fn run_handler(request: Request, next: Next) -> Response {
     let id = request_id::from_headers(request.headers());
     let handler = IoPriority::scope_optional(request_id::priority_from_headers(request.headers()), next.run(request));
     match id {
-        Some(id) => RequestContext::new(id).scope(handler).await,
+        Some(id) => TaskRequestContext::new(id).scope(handler).await,
         None => handler.await,
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct StoredChunk {
 
 impl StoredChunk {
     /// Reads `range`, and returns it as a response body.
-    pub async fn download(self, range: Range<u32>) -> Result<Body, RpcRejection> {
+    pub async fn read_range_as_body(self, range: Range<u32>) -> Result<Body, RpcRejection> {
         let (buffers, reservation) = self.clone().reserve_and_read(range.clone()).await?;
         // One window counts as the connection's buffer, which the connection and stream limits bound.
         if range.len() <= STREAM_WINDOW as usize {

@@ -159,7 +159,7 @@ impl PeerChunkBudget {
         used: usize,
         max: usize,
     ) -> Option<IncrementalReservation<SenderAddress>> {
-        let mut claim = self.slow_senders.open_reservation(sender, max);
+        let mut claim = self.slow_senders.empty_reservation(sender, max);
         timeout(RESERVE_TIMEOUT, grow_slow_claim(&mut claim, used)).await.ok()?;
         Some(claim)
     }
@@ -174,7 +174,7 @@ fn max_share_bytes(bytes: usize) -> usize {
 pub(super) async fn grow_slow_claim(claim: &mut IncrementalReservation<SenderAddress>, bytes: usize) {
     if !claim.try_grow_to(bytes) {
         let _wait = MemoryWait::begin(MemoryPart::Queues);
-        claim.grow_to(bytes).await;
+        claim.wait_to_grow_to(bytes).await;
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) enum UploadReservation {
 impl UploadReservation {
     /// Keeps the memory of a long chunk charged until `data` is dropped, because a disk's queue holds the bytes even if
     /// the request is cancelled. Returns the memory of a short chunk, for the request to hold.
-    pub(super) fn attach_to(self, data: &mut [Bytes]) -> Option<Self> {
+    pub(super) fn attach_if_long_chunk(self, data: &mut [Bytes]) -> Option<Self> {
         let is_long = data.iter().map(Bytes::len).sum::<usize>() >= MIN_ATTACHED_LEN;
         let Some(first) = data.first_mut().filter(|_| is_long) else { return Some(self) };
         let (alive, dropped) = oneshot::channel();
@@ -65,7 +65,7 @@ impl AsRef<[u8]> for DropNotifyingBytes {
 }
 
 /// Reads the body, and returns it if it is `len` bytes long and has the hash of `chunk`.
-pub(super) async fn receive_chunk(
+pub(super) async fn receive_and_verify_chunk(
     budget: &PeerChunkBudget,
     sender: SenderAddress,
     disk: DiskId,
@@ -74,11 +74,11 @@ pub(super) async fn receive_chunk(
     len: usize,
 ) -> Result<(Vec<Bytes>, UploadReservation), RpcRejection> {
     let reservation = budget.reserve(disk, ChunkAssembler::max_memory_for(len)).await.ok_or_else(RpcRejection::busy)?;
-    let collected = timeout(BODY_TIMEOUT, collect_body(budget, sender, reservation, chunk, body, len)).await;
+    let collected = timeout(BODY_TIMEOUT, collect_and_verify_body(budget, sender, reservation, chunk, body, len)).await;
     collected.map_err(|_| RpcRejection::timed_out("timed out receiving the chunk"))?
 }
 
-async fn collect_body(
+async fn collect_and_verify_body(
     budget: &PeerChunkBudget,
     sender: SenderAddress,
     reservation: PeerChunkReservation,

@@ -40,8 +40,9 @@ pub(super) async fn put_chunk(
         .ok_or_else(|| RpcRejection::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
     let sender = admission::peer_address(&request);
     let body = request.into_body();
-    let (mut data, memory) = chunk_upload::receive_chunk(&state.chunk_budget, sender, id, chunk, body, len).await?;
-    let _memory = memory.attach_to(&mut data);
+    let (mut data, memory) =
+        chunk_upload::receive_and_verify_chunk(&state.chunk_budget, sender, id, chunk, body, len).await?;
+    let _memory = memory.attach_if_long_chunk(&mut data);
     with_disk_timeout(disk.put(chunk, data)).await?;
     Ok(StatusCode::OK)
 }
@@ -66,7 +67,7 @@ pub(super) async fn get_chunk_range(
         return Err(RpcRejection::malformed("the range exceeds the maximum chunk length of 8 MiB"));
     }
     let stored = StoredChunk { budget: state.chunk_budget.clone(), disk, disk_id: id, id: chunk };
-    Ok(Response::new(stored.download(range).await?))
+    Ok(Response::new(stored.read_range_as_body(range).await?))
 }
 
 pub(super) async fn touch_chunks(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {

@@ -62,7 +62,7 @@ impl RpcLaneBudget {
 
     /// Admits a request and reads its body of up to `max_len` bytes, which is charged as it arrives. Fails as busy:
     /// immediately if neither the lane nor `take_spare_slot` has a slot, or after [`MEMORY_TIMEOUT`] if its memory is used up.
-    pub(super) async fn receive_body(
+    pub(super) async fn admit_and_read_body(
         &self,
         body: Body,
         max_len: usize,
@@ -74,7 +74,7 @@ impl RpcLaneBudget {
         };
         let invalid =
             || RpcRejection::new(StatusCode::PAYLOAD_TOO_LARGE, "refused", "the request body is too long or truncated");
-        let mut claim = self.memory.open_reservation((), max_len);
+        let mut claim = self.memory.empty_reservation((), max_len);
         let mut body = body.into_data_stream();
         let mut frames = Vec::new();
         let mut len = 0;
@@ -85,7 +85,7 @@ impl RpcLaneBudget {
             }
             if !claim.try_grow_to(len) {
                 let _wait = MemoryWait::begin(MemoryPart::Queues);
-                timeout(MEMORY_TIMEOUT, claim.grow_to(len)).await.map_err(|_| RpcRejection::busy())?;
+                timeout(MEMORY_TIMEOUT, claim.wait_to_grow_to(len)).await.map_err(|_| RpcRejection::busy())?;
             }
             frames.push(frame);
         }
@@ -106,22 +106,22 @@ mod tests {
     const UNIT: usize = 1024;
 
     impl RpcLaneBudget {
-        pub(in crate::server) async fn receive(
+        pub(in crate::server) async fn admit_without_spare_slot(
             &self,
             body: Body,
             max_len: usize,
         ) -> Result<(Bytes, LanePermit<'_>), RpcRejection> {
-            self.receive_body(body, max_len, || None).await
+            self.admit_and_read_body(body, max_len, || None).await
         }
 
         async fn admit_body(&self, len: usize) -> Result<(Bytes, LanePermit<'_>), RpcRejection> {
-            self.receive(Body::from(vec![0; len]), len).await
+            self.admit_without_spare_slot(Body::from(vec![0; len]), len).await
         }
     }
 
     #[tokio::test]
     async fn a_body_over_its_limit_is_refused() {
-        assert!(RpcLaneBudget::new(1, UNIT).receive(Body::from("123"), 2).await.is_err());
+        assert!(RpcLaneBudget::new(1, UNIT).admit_without_spare_slot(Body::from("123"), 2).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -27,17 +27,17 @@ pub(super) async fn run_range_operation(
             check_piece_count(spans.len().max(limit as usize))?;
             encode_response(&with_disk_timeout(disk.list_spans(spans, limit)).await?)
         }
-        "lookup" => encode_response(&with_disk_timeout(disk.lookup(decode_batch(&body)?)).await?),
+        "lookup" => encode_response(&with_disk_timeout(disk.lookup(decode_bounded_batch(&body)?)).await?),
         "fetch" => {
-            let pieces: Vec<(ChunkId, u32)> = decode_batch(&body)?;
+            let pieces: Vec<(ChunkId, u32)> = decode_bounded_batch(&body)?;
             let bytes: usize = pieces.iter().map(|(_, len)| *len as usize).sum();
             // The pieces are in memory twice while the response is encoded.
             let _memory = reserve_memory(&state, id, 2 * bytes.min(MAX_FETCH_BYTES)).await?;
             encode_response(&with_disk_timeout(disk.fetch(pieces)).await?)
         }
-        "confirm" => encode_response(&with_disk_timeout(disk.confirm(decode_batch(&body)?)).await?),
-        "release" => encode_response(&with_disk_timeout(disk.release(decode_batch(&body)?)).await?),
-        "hint" => encode_response(&with_disk_timeout(disk.hint_garbage(decode_batch(&body)?)).await?),
+        "confirm" => encode_response(&with_disk_timeout(disk.confirm(decode_bounded_batch(&body)?)).await?),
+        "release" => encode_response(&with_disk_timeout(disk.release(decode_bounded_batch(&body)?)).await?),
+        "hint" => encode_response(&with_disk_timeout(disk.hint_garbage(decode_bounded_batch(&body)?)).await?),
         "report" => {
             let report = serde_json::to_string(&with_disk_timeout(disk.range_report()).await?);
             encode_response(&report.map_err(|error| DiskError::Unavailable(error.to_string()))?)
@@ -46,7 +46,7 @@ pub(super) async fn run_range_operation(
     }
 }
 
-fn decode_batch<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, RpcRejection> {
+fn decode_bounded_batch<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, RpcRejection> {
     let items: Vec<T> = decode_request(body)?;
     check_piece_count(items.len()).map(|()| items)
 }

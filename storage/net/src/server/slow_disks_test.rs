@@ -44,7 +44,7 @@ async fn a_disk_that_fills_a_lane_leaves_slots_for_the_others() {
     let lane = RpcLaneBudget::new(100, 1024);
     let spare = SpareDiskSlots::new();
     let fill = |target: String| -> Vec<_> {
-        let enter = || lane.receive_body(Body::empty(), 0, || spare.try_take(&target)).now_or_never()?.ok();
+        let enter = || lane.admit_and_read_body(Body::empty(), 0, || spare.try_take(&target)).now_or_never()?.ok();
         std::iter::from_fn(enter).collect()
     };
     let targets = [path::touch(DiskId::random()), path::touch(DiskId::random()), path::RAFT.to_owned()];
@@ -59,7 +59,7 @@ async fn a_cancelled_upload_stays_charged_until_it_is_written_or_its_disk_counts
     for _ in 0..2 {
         let mut data = vec![Bytes::from(vec![0; 1 << 20])];
         let reservation = budget.reserve(DiskId::random(), 1 << 20).await.unwrap();
-        drop(UploadReservation::Reserved(reservation).attach_to(&mut data));
+        drop(UploadReservation::Reserved(reservation).attach_if_long_chunk(&mut data));
         queue.push(data);
     }
     sleep(moment).await;

@@ -63,8 +63,14 @@ fn stored_chunk(max_reads: usize) -> (StoredChunk, Arc<OneChunkDisk>) {
 
 /// Returns whether the chunk arrived intact.
 async fn upload(chunk: StoredChunk, data: Bytes, pause: Duration) -> bool {
-    let received =
-        chunk_upload::receive_chunk(&chunk.budget, None, chunk.disk_id, chunk.id, paced_body(&data, pause), data.len());
+    let received = chunk_upload::receive_and_verify_chunk(
+        &chunk.budget,
+        None,
+        chunk.disk_id,
+        chunk.id,
+        paced_body(&data, pause),
+        data.len(),
+    );
     received.await.is_ok_and(|(pieces, _)| pieces.concat() == data)
 }
 
@@ -95,7 +101,7 @@ async fn stalled_receivers_stay_within_the_pool_block_nobody_and_can_resume() {
     let (chunk, disk) = stored_chunk(usize::MAX);
     let mut stalled = Vec::new();
     for _ in 0..5 {
-        let mut body = chunk.clone().download(WHOLE_CHUNK).await.ok().unwrap();
+        let mut body = chunk.clone().read_range_as_body(WHOLE_CHUNK).await.ok().unwrap();
         body.frame().await.unwrap().unwrap();
         assert_eq!(chunk.budget.used_bytes(), MAX_CHUNK_LEN - BUFFER_LEN);
         stalled.push(body);
@@ -111,8 +117,9 @@ async fn stalled_receivers_stay_within_the_pool_block_nobody_and_can_resume() {
 #[tokio::test(start_paused = true)]
 async fn a_receiver_that_is_fast_or_alone_costs_one_read() {
     let (chunk, disk) = stored_chunk(usize::MAX);
-    let download =
-        async |pause| drain(chunk.clone().download(WHOLE_CHUNK).await.ok().unwrap(), pause).await == disk.data;
+    let download = async |pause| {
+        drain(chunk.clone().read_range_as_body(WHOLE_CHUNK).await.ok().unwrap(), pause).await == disk.data
+    };
     assert_eq!(tokio::join!(download(FAST_PAUSE), download(FAST_PAUSE), download(FAST_PAUSE)), (true, true, true));
     assert!(download(SLOW_PAUSE).await);
     assert_eq!(disk.reads.load(Relaxed), 4);
@@ -121,8 +128,8 @@ async fn a_receiver_that_is_fast_or_alone_costs_one_read() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_second_read_aborts_the_response_and_a_dropped_response_frees_its_memory() {
     let (chunk, _) = stored_chunk(2);
-    let discarded = chunk.clone().download(WHOLE_CHUNK).await.ok().unwrap();
-    drop(chunk.clone().download(WHOLE_CHUNK).await.ok().unwrap());
+    let discarded = chunk.clone().read_range_as_body(WHOLE_CHUNK).await.ok().unwrap();
+    drop(chunk.clone().read_range_as_body(WHOLE_CHUNK).await.ok().unwrap());
     assert!(discarded.collect().await.is_err());
     assert_eq!(chunk.budget.used_bytes(), 0);
 }
@@ -133,7 +140,7 @@ async fn slow_bodies_in_a_lane_are_overtaken_and_all_finish() {
     let send = |len: usize, pause| {
         let lane = lane.clone();
         let data = Bytes::from(vec![1; len]);
-        async move { lane.receive(paced_body(&data, pause), len).await.is_ok_and(|(body, _)| body == data) }
+        async move { lane.admit_without_spare_slot(paced_body(&data, pause), len).await.is_ok_and(|(body, _)| body == data) }
     };
     let mut slow: JoinSet<_> = (0..4).map(|_| send(8 * BUFFER_LEN, SLOW_PAUSE)).collect();
     yield_now().await;

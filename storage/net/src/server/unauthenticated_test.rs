@@ -125,7 +125,14 @@ async fn unauthorized_statuses(address: SocketAddr, secret: &ClusterSecret, meth
     for proof in proofs {
         let mut headers = HeaderMap::new();
         if let Some((secret, path, time)) = proof {
-            RpcSigner::new(secret, challenge).sign(&mut headers, method, path, SignedBody::Small(b"x"), &context, time);
+            RpcSigner::new(secret, challenge).add_signature_headers(
+                &mut headers,
+                method,
+                path,
+                SignedBody::Small(b"x"),
+                &context,
+                time,
+            );
         }
         let request = http.request(method.clone(), format!("http://{address}{path}")).headers(headers).body("x");
         statuses.push(request.send().await.unwrap().status().as_u16());
@@ -160,7 +167,7 @@ async fn a_waiting_node_reveals_nothing_without_authentication() {
 fn signed_request_text(secret: &ClusterSecret, challenge: AuthChallenge, path: &str) -> String {
     let mut headers = HeaderMap::new();
     let context = RpcContext { cluster: None, from: None, to: None };
-    RpcSigner::new(secret, challenge).sign(
+    RpcSigner::new(secret, challenge).add_signature_headers(
         &mut headers,
         &Method::GET,
         path,

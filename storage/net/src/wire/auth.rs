@@ -96,7 +96,7 @@ impl RpcSigner {
     }
 
     /// Adds the signature headers to a request that is sent at `now`. `target` is the path and query.
-    pub fn sign(
+    pub fn add_signature_headers(
         &self,
         headers: &mut HeaderMap,
         method: &Method,
@@ -283,7 +283,7 @@ mod tests {
         RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16])
     }
 
-    fn check(
+    fn verify_headers_and_body(
         verifier: &RpcVerifier,
         headers: &HeaderMap,
         target: &str,
@@ -296,7 +296,14 @@ mod tests {
     fn signed_headers(secret: &str, body: &[u8]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         let signer = RpcSigner::new(&ClusterSecret::new(secret).unwrap(), [7; 16]);
-        signer.sign(&mut headers, &Method::POST, "/v1/raft?x=1", SignedBody::Small(body), &RpcContext::default(), NOW);
+        signer.add_signature_headers(
+            &mut headers,
+            &Method::POST,
+            "/v1/raft?x=1",
+            SignedBody::Small(body),
+            &RpcContext::default(),
+            NOW,
+        );
         headers
     }
 
@@ -304,35 +311,50 @@ mod tests {
     fn a_signed_request_is_accepted_once() {
         let verifier = verifier();
         let headers = signed_headers("a secret of the cluster", b"body");
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Ok(()));
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Err(RpcAuthError::Replayed));
+        assert_eq!(verify_headers_and_body(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Ok(()));
+        assert_eq!(
+            verify_headers_and_body(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000),
+            Err(RpcAuthError::Replayed)
+        );
     }
 
     #[test]
     fn another_secret_target_body_or_time_is_refused() {
         let verifier = verifier();
         let headers = signed_headers("a secret of the cluster", b"body");
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=2", b"body", NOW), Err(RpcAuthError::Wrong));
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"bodY", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(
+            verify_headers_and_body(&verifier, &headers, "/v1/raft?x=2", b"body", NOW),
+            Err(RpcAuthError::Wrong)
+        );
+        assert_eq!(
+            verify_headers_and_body(&verifier, &headers, "/v1/raft?x=1", b"bodY", NOW),
+            Err(RpcAuthError::Wrong)
+        );
         let claims = RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16]);
         let claims = claims.verify(&headers, &Method::POST, "/v1/raft?x=1", NOW).unwrap();
         assert_eq!(claims.check_body(SignedBody::Chunk), Err(RpcAuthError::Wrong));
         let later = NOW + MAX_CLOCK_SKEW_MS + 1;
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", later), Err(RpcAuthError::Skewed));
+        assert_eq!(
+            verify_headers_and_body(&verifier, &headers, "/v1/raft?x=1", b"body", later),
+            Err(RpcAuthError::Skewed)
+        );
         let other = signed_headers("a secret of another one", b"body");
-        assert_eq!(check(&verifier, &other, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
-        assert_eq!(check(&verifier, &HeaderMap::new(), "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Missing));
+        assert_eq!(verify_headers_and_body(&verifier, &other, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(
+            verify_headers_and_body(&verifier, &HeaderMap::new(), "/v1/raft?x=1", b"body", NOW),
+            Err(RpcAuthError::Missing)
+        );
     }
 
     #[test]
     fn the_challenge_is_signed() {
         let mut headers = signed_headers("a secret of the cluster", b"body");
         let next = RpcVerifier::new(&ClusterSecret::new("a secret of the cluster").unwrap());
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::OtherRun));
+        assert_eq!(verify_headers_and_body(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::OtherRun));
         headers.insert(CHALLENGE_HEADER, hex::encode(next.challenge()).try_into().unwrap());
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(verify_headers_and_body(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
         headers.remove(CHALLENGE_HEADER);
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Release));
+        assert_eq!(verify_headers_and_body(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Release));
     }
 
     #[test]
@@ -340,9 +362,15 @@ mod tests {
         let mut headers = signed_headers("a secret of the cluster", b"body");
         let other = RpcContext { cluster: Some(Default::default()), ..RpcContext::default() };
         headers.insert(CONTEXT_HEADER, HeaderValue::try_from(other.to_header_value()).unwrap());
-        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(
+            verify_headers_and_body(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW),
+            Err(RpcAuthError::Wrong)
+        );
         headers.remove(CONTEXT_HEADER);
-        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Release));
+        assert_eq!(
+            verify_headers_and_body(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW),
+            Err(RpcAuthError::Release)
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ const REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-cairn-request-i
 const PRIORITY_HEADER: HeaderName = HeaderName::from_static("x-cairn-priority");
 
 /// Adds the request id and the priority of the current task, if it has them.
-pub fn insert_current(headers: &mut HeaderMap) {
+pub fn insert_id_and_priority(headers: &mut HeaderMap) {
     if let Some(Ok(id)) = request_context::current_request_id().map(|id| HeaderValue::from_str(id.as_str())) {
         headers.insert(REQUEST_ID_HEADER, id);
     }

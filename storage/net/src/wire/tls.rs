@@ -225,7 +225,7 @@ mod tests {
     }
 
     /// Returns the client certificate that the server accepted.
-    async fn accepted_certificate(client: &ClusterTlsConfig, server: &ClusterTlsConfig) -> Option<Vec<u8>> {
+    async fn handshake_and_get_client_cert(client: &ClusterTlsConfig, server: &ClusterTlsConfig) -> Option<Vec<u8>> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let name = ServerName::try_from("anybody").unwrap();
         let connecting = TlsConnector::from(client.client_config(b"h2")).connect(name, near);
@@ -252,8 +252,8 @@ mod tests {
         let one = tls_for_secret(secret, now);
         let mut same = tls_for_secret(secret, now);
         assert_ne!(
-            accepted_certificate(&one, &same).await.unwrap(),
-            accepted_certificate(&same, &one).await.unwrap(),
+            handshake_and_get_client_cert(&one, &same).await.unwrap(),
+            handshake_and_get_client_cert(&same, &one).await.unwrap(),
             "each has its own"
         );
         let others = [
@@ -262,12 +262,12 @@ mod tests {
             tls_for_secret(secret, now + 2 * CERTIFICATE_VALIDITY_MS),
         ];
         for other in others {
-            assert_eq!(accepted_certificate(&one, &other).await, None);
+            assert_eq!(handshake_and_get_client_cert(&one, &other).await, None);
             // The client trusts the server, so the rejection is the server's.
             same.client.client_auth_cert_resolver = other.client.client_auth_cert_resolver;
-            assert_eq!(accepted_certificate(&same, &one).await, None);
+            assert_eq!(handshake_and_get_client_cert(&same, &one).await, None);
         }
         same.client.client_auth_cert_resolver = Arc::new(NoCertificate);
-        assert_eq!(accepted_certificate(&same, &one).await, None);
+        assert_eq!(handshake_and_get_client_cert(&same, &one).await, None);
     }
 }

@@ -12,7 +12,7 @@ const DEFAULT_ROUTE_PROBES: [IpAddr; 2] =
 
 /// Returns the local address of the route to a seed in `join_addresses`, or else of the default route, or else of an interface.
 /// Only a node without seeds on other machines advertises a loopback address. Any other waits for its network.
-pub async fn infer_address(join_addresses: &[String], listen: SocketAddr) -> String {
+pub async fn wait_for_address_to_advertise(join_addresses: &[String], listen: SocketAddr) -> String {
     // An IPv6 listener also accepts IPv4.
     let is_served = |address: &IpAddr| listen.is_ipv6() || address.is_ipv4();
     let is_usable = |address: &IpAddr| {

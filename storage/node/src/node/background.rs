@@ -38,7 +38,7 @@ pub struct BackgroundTasks {
 
 impl BackgroundTasks {
     /// Starts the tasks. Returns when the node has registered with the cluster, or after [`REGISTRATION_TIMEOUT`].
-    pub async fn start(
+    pub async fn start_and_await_registration(
         &self,
         context: &Arc<NodeContext>,
         disks: &[Arc<LocalDisk>],
@@ -69,10 +69,10 @@ impl BackgroundTasks {
         self.spawn(tasks::FORMATION.run(context.clone(), formation::run_conflict_checks));
         self.spawn(tasks::SPACE_MONITOR.run(state.clone(), space::run_space_monitor));
         self.spawn(tasks::REPLICA_PLACEMENT.run(context.clone(), control::run_replica_placement));
-        let registration = self.spawn(
-            tasks::REGISTRATION
-                .run(context.clone(), move |context| form::register_node(context, root_credentials.clone())),
-        );
+        let registration =
+            self.spawn(tasks::REGISTRATION.run(context.clone(), move |context| {
+                form::register_node_until_success(context, root_credentials.clone())
+            }));
         let report_stage = async {
             loop {
                 tokio::time::sleep(STAGE_REPORT_INTERVAL).await;

@@ -38,7 +38,7 @@ pub async fn run_replica_placement(context: Arc<NodeContext>) {
     let mut last_inputs = None;
     loop {
         let map = state.map();
-        let disks = state.local_disks();
+        let disks = state.open_local_disks();
         // Skip the work unless an input has changed. A disk's replica records change only when the disk is reopened, or
         // when a replica starts or retires.
         let incarnations: HashMap<_, _> =
@@ -105,7 +105,7 @@ async fn reconcile_disk_replicas(
             "deleting a replica that has left its group"
         );
         state.replicas.stop_replica(record.group, record.replica).await;
-        let retired = state.replicas.retire_replica(disk.db.clone(), record.group, record.replica).await;
+        let retired = state.replicas.erase_and_retire_replica(disk.db.clone(), record.group, record.replica).await;
         retired.map_err(|error| error.to_string())?;
     }
     for group in &map.groups {
@@ -120,7 +120,7 @@ async fn reconcile_disk_replicas(
             started.map_err(|error| error.to_string())?;
             // If the disk was closed meanwhile, the new replica would keep its database locked against reopening.
             if disk.stop.is_cancelled() || state.find_open_disk(disk.id()).is_none() {
-                state.replicas.remove_disk(disk.id()).await;
+                state.replicas.stop_disk_replicas_and_close(disk.id()).await;
                 return Ok(());
             }
         }
@@ -180,7 +180,7 @@ pub async fn run_leader_balancing(context: Arc<NodeContext>) {
 /// Whether a voter's node reports that others cannot reach it. It would give the leadership back.
 async fn is_unreachable_for_some(state: &NodeState, group: GroupId, voter: ReplicaId) -> bool {
     let member = state.map().group(group).and_then(|entry| entry.all_replicas().find(|(replica, _)| *replica == voter));
-    let Some(address) = member.and_then(|(_, disk)| state.rpc.responsive_address(disk)) else { return false };
+    let Some(address) = member.and_then(|(_, disk)| state.rpc.disk_address_unless_avoided(disk)) else { return false };
     state.rpc.fetch_report(&address).await.is_ok_and(|report| !report.unreached_by.is_empty())
 }
 
@@ -258,7 +258,7 @@ impl ObservedHealth for NodeState {
 pub async fn replace_map(context: &NodeContext, expected: Epoch, new: ClusterMap) -> Result<(), ClusterUpdateError> {
     match context.client.submit(ROOT_GROUP, commands::ReplaceMap { expected, map: new }).await? {
         Ok(map) => {
-            context.state.adopt_map(map);
+            context.state.adopt_map_if_newer(map);
             Ok(())
         }
         Err(rejection) => {
@@ -299,7 +299,7 @@ pub(super) async fn reconcile_membership(context: &NodeContext, entry: &GroupEnt
     }
     let wanted: BTreeSet<ReplicaId> = entry.replicas.iter().map(|(replica, _)| *replica).collect();
     // The status lists the voters of both halves of a joint membership, so an unfinished change can look complete.
-    if !has_membership(&status, &wanted) || context.state.replicas.leads_joint_membership(entry.id) {
+    if !has_exactly_these_voters(&status, &wanted) || context.state.replicas.leads_joint_membership(entry.id) {
         // Without a running majority of the new voters, the change would leave the group stuck for good.
         let up = entry
             .replicas
@@ -332,7 +332,7 @@ async fn wait_until_entry_changes(state: &NodeState, entry: &GroupEntry) {
     while state.map().group(entry.id) == Some(entry) && epoch.changed().await.is_ok() {}
 }
 
-fn has_membership(status: &ReplicaStatus, target_voters: &BTreeSet<ReplicaId>) -> bool {
+fn has_exactly_these_voters(status: &ReplicaStatus, target_voters: &BTreeSet<ReplicaId>) -> bool {
     let voters: BTreeSet<ReplicaId> = status.voters.iter().copied().collect();
     let members: BTreeSet<ReplicaId> = status.members.iter().map(|(replica, _)| *replica).collect();
     voters == *target_voters && members == *target_voters

@@ -106,7 +106,7 @@ async fn in_full_recovery_is_left_to_the_node_that_has_the_most_complete_log() {
             "test",
             all[node].protocol,
         );
-        remote.set_cluster(&SavedClusterState::load(&all[node].directories).unwrap().map);
+        remote.set_cluster_stamp(&SavedClusterState::load(&all[node].directories).unwrap().map);
         let is_open = |report: &cairn_storage_api::status::NodeHeartbeatState| !report.disks.is_empty();
         let is_up =
             async || remote.fetch_overview(&all[node].rpc).await.is_ok_and(|it| it.nodes.first().is_some_and(is_open));

@@ -139,7 +139,7 @@ fn disk_weight(disk: &LocalDisk) -> u32 {
 
 /// Commits what every start updates: this node's part of the cluster map, the cluster level, the garbage collection
 /// grace time and the root user. Retries until it succeeds, which needs a leader in every Raft group.
-pub async fn register_node(context: Arc<NodeContext>, root_credentials: Option<RootCredentials>) {
+pub async fn register_node_until_success(context: Arc<NodeContext>, root_credentials: Option<RootCredentials>) {
     let mut has_warned = false;
     let directories = context.state.options.directories.clone();
     let mut recovery = runtime::spawn_blocking(move || RecoveryRecord::load(&directories)).await.ok().flatten();
@@ -152,7 +152,7 @@ pub async fn register_node(context: Arc<NodeContext>, root_credentials: Option<R
     }
 }
 
-/// One attempt of [`register_node`]. Takes `recovery` once the cluster map has it, even if a later step fails: applied again, it
+/// One attempt of [`register_node_until_success`]. Takes `recovery` once the cluster map has it, even if a later step fails: applied again, it
 /// would drop the voters that its groups have gained since, and with them their majority.
 pub async fn try_register_node(
     context: &NodeContext,
@@ -166,7 +166,7 @@ pub async fn try_register_node(
         None => root_map.clone(),
     };
     let disks: Vec<(DiskId, u32)> =
-        context.state.local_disks().iter().map(|disk| (disk.id(), disk_weight(disk))).collect();
+        context.state.open_local_disks().iter().map(|disk| (disk.id(), disk_weight(disk))).collect();
     let mut new = with_node_and_disks(&map, &context.state.node_entry, &disks);
     // Clusters of release 0.1.0 took these settings from each node's flags.
     new.settings = new.settings.with_fallback(&context.state.options.settings).with_defaults();
@@ -196,7 +196,7 @@ pub async fn try_register_node(
     }
     // `cairn recover` may have lost the log entries that raised a group's cluster level.
     commit_level(&context.client, &map, context.client.level()).await?;
-    let grace_ms = cairn_storage_repair::fetch_grace(context).await?.chunk_grace_ms();
+    let grace_ms = cairn_storage_repair::refresh_pressure_and_get_grace(context).await?.chunk_grace_ms();
     for group in map.metadata_groups() {
         context.client.submit(group, Command::SetGrace { grace_ms }).await??;
     }
@@ -256,7 +256,7 @@ fn with_node_and_disks(map: &ClusterMap, node: &NodeEntry, disks: &[(DiskId, u32
 pub async fn refresh_map(context: &NodeContext) -> Result<ClusterMap, ClusterUpdateError> {
     match context.client.read(ROOT_GROUP, queries::Map {}).await? {
         Some(map) if map.cluster == context.state.cluster => {
-            context.state.adopt_map(map.clone());
+            context.state.adopt_map_if_newer(map.clone());
             // Reject the response of a root group that predates the last `cairn recover`.
             if context.state.map().generation != map.generation {
                 Err(ClusterUpdateError::UnexpectedResponse)

@@ -58,23 +58,23 @@ impl FormationTracker {
         self.foreign_caller_available.notify_one();
     }
 
-    pub fn conflict(&self) -> Option<AddressConflict> {
+    pub fn recent_address_conflict(&self) -> Option<AddressConflict> {
         let conflict = self.conflict.lock();
         conflict.as_ref().filter(|(at, _)| at.elapsed() < CONFLICT_LIFETIME).map(|(_, conflict)| conflict.clone())
     }
 
     pub fn status(&self) -> FormationStatus {
-        match self.record() {
+        match self.current_record() {
             FormationRecord::Established => FormationStatus::Established,
             FormationRecord::Restored => FormationStatus::Restored,
             FormationRecord::MISSING => FormationStatus::Unknown,
             FormationRecord::ProvisionalUntil(_) => {
-                self.conflict().map_or(FormationStatus::Provisional, FormationStatus::Mistaken)
+                self.recent_address_conflict().map_or(FormationStatus::Provisional, FormationStatus::Mistaken)
             }
         }
     }
 
-    fn record(&self) -> FormationRecord {
+    fn current_record(&self) -> FormationRecord {
         *self.record.lock()
     }
 }
@@ -86,7 +86,7 @@ pub async fn record_formation(state: &NodeState) {
         Some(2..) => FormationRecord::Established,
         _ => provisional_for(PROVISIONAL_PERIOD_MS),
     };
-    save_record(state, record).await;
+    set_and_save_record_on_disks(state, record).await;
 }
 
 /// Checks heartbeats from other clusters for an address conflict, until this node's cluster is established.
@@ -95,10 +95,10 @@ pub async fn run_conflict_checks(context: Arc<NodeContext>) {
     let tracker = &context.state.formation;
     let started_at = Instant::now();
     let mut logged_at: Option<Instant> = None;
-    while let FormationRecord::ProvisionalUntil(until_ms) = tracker.record() {
+    while let FormationRecord::ProvisionalUntil(until_ms) = tracker.current_record() {
         if state.map().nodes.len() > 1 {
             *tracker.conflict.lock() = None;
-            save_record(state, FormationRecord::Established).await;
+            set_and_save_record_on_disks(state, FormationRecord::Established).await;
         } else if let Some(conflict) = check_foreign_caller(&context).await {
             if logged_at.is_none_or(|at| at.elapsed() >= CONFLICT_LIFETIME) {
                 logged_at = Some(Instant::now());
@@ -106,11 +106,14 @@ pub async fn run_conflict_checks(context: Arc<NodeContext>) {
                 tracing::error!(cause = problem.cause, action = problem.action, "this node is in the wrong cluster");
             }
             *tracker.conflict.lock() = Some((Instant::now(), conflict));
-            if tracker.record() < provisional_for(PROVISIONAL_PERIOD_MS - EXTENSION_INTERVAL_MS) {
-                save_record(state, provisional_for(PROVISIONAL_PERIOD_MS)).await;
+            if tracker.current_record() < provisional_for(PROVISIONAL_PERIOD_MS - EXTENSION_INTERVAL_MS) {
+                set_and_save_record_on_disks(state, provisional_for(PROVISIONAL_PERIOD_MS)).await;
             }
-        } else if now_ms() >= until_ms && started_at.elapsed() >= MIN_UPTIME && tracker.conflict().is_none() {
-            save_record(state, FormationRecord::Established).await;
+        } else if now_ms() >= until_ms
+            && started_at.elapsed() >= MIN_UPTIME
+            && tracker.recent_address_conflict().is_none()
+        {
+            set_and_save_record_on_disks(state, FormationRecord::Established).await;
         }
         let _ =
             tokio::time::timeout(timer::until_next_tick(POLL_INTERVAL), tracker.foreign_caller_available.notified())
@@ -122,10 +125,10 @@ fn provisional_for(duration_ms: u64) -> FormationRecord {
     FormationRecord::ProvisionalUntil(now_ms().saturating_add(duration_ms))
 }
 
-async fn save_record(state: &NodeState, record: FormationRecord) {
+async fn set_and_save_record_on_disks(state: &NodeState, record: FormationRecord) {
     *state.formation.record.lock() = record;
     let mut saves = Vec::new();
-    for disk in state.local_disks().iter().filter(|disk| disk.is_up()) {
+    for disk in state.open_local_disks().iter().filter(|disk| disk.is_up()) {
         let path = disk.path().to_owned();
         let cluster = state.cluster;
         saves.push(runtime::spawn_blocking(move || {
@@ -146,7 +149,8 @@ async fn check_foreign_caller(context: &NodeContext) -> Option<AddressConflict> 
     let caller = state.formation.foreign_caller.lock().take()?;
     let claimant = state.rpc.fetch_view(&caller).await.ok()?;
     let claim = AddressClaim::from_view(state.cluster, &state.node_entry.address, &caller, &claimant)?;
-    (state.formation.record() != FormationRecord::MISSING || has_no_objects(context).await).then_some(claim.conflict)
+    (state.formation.current_record() != FormationRecord::MISSING || has_no_objects(context).await)
+        .then_some(claim.conflict)
 }
 
 async fn has_no_objects(context: &NodeContext) -> bool {
@@ -165,7 +169,7 @@ pub fn submit_unless_mistaken(
     group: GroupId,
     envelope: CommandEnvelope,
 ) -> BoxFuture<'_, CommandResult> {
-    match state.formation.conflict() {
+    match state.formation.recent_address_conflict() {
         Some(conflict) if !is_maintenance(&envelope.command) => {
             let problem = address_conflict_problem(&state.node_entry.address, &conflict);
             let error = ServiceError::WrongCluster(format!("{} {}", problem.cause, problem.action));

@@ -41,7 +41,7 @@ fn collect_replicas(state: &NodeState, scrape: &mut ScrapedGauges) {
 
 fn collect_disks(state: &NodeState, scrape: &mut ScrapedGauges) {
     let read_only: Vec<_> = state.read_only_disks.read().keys().copied().collect();
-    let open = state.local_disks().into_iter().map(|disk| (disk.id(), disk.is_full()));
+    let open = state.open_local_disks().into_iter().map(|disk| (disk.id(), disk.is_full()));
     for (disk, is_full) in open.chain(read_only.into_iter().map(|disk| (disk, true))) {
         scrape.set_gauge("cairn_disk_full", &[("disk", &disk)], u8::from(is_full).into());
     }

@@ -49,7 +49,7 @@ async fn nodes_with_and_without_a_replica_batch_lookups_to_the_leader_and_surviv
     assert_eq!((0..40).filter(|key| before[*key] != after[*key]).collect::<Vec<_>>(), [7]);
 
     // The lead may still move, as the nodes spread it.
-    let disk_of = |node: &Node| node.context.state.local_disks()[0].id();
+    let disk_of = |node: &Node| node.context.state.open_local_disks()[0].id();
     let leads = |node: &Node| {
         let replicas = node.context.state.replicas.replica_statuses();
         replicas.iter().any(|replica| replica.group == GROUP && replica.leads && replica.voters.len() == 3)

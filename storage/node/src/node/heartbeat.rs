@@ -11,7 +11,7 @@ use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterId, GenerationRelation, NodeEntry, NodeId};
 use cairn_storage_net::cluster::peers::SavedClusterState;
 use cairn_storage_net::cluster::relay::HeartbeatTarget;
-use cairn_storage_net::remote::{RpcError, refuses_connections, resolve_addresses};
+use cairn_storage_net::remote::{RpcError, probe_connection_refused, resolve_addresses};
 use cairn_storage_net::wire::StaleContextError;
 use cairn_storage_net::wire::beat::DeltaHeartbeat;
 use cairn_storage_net::wire::context::OLDER_GENERATION_CODE;
@@ -56,7 +56,7 @@ pub async fn check_previous_address(state: &NodeState, cluster: ClusterId, node:
         return;
     }
     let Some((address, session)) = state.peers.lock().other_process_of_node(node, session) else { return };
-    if tokio::time::timeout(PROBE_TIMEOUT, refuses_connections(&address)).await == Ok(true) {
+    if tokio::time::timeout(PROBE_TIMEOUT, probe_connection_refused(&address)).await == Ok(true) {
         state.peers.lock().record_process_exit(node.id, session);
         state.heartbeat_due.notify_one();
     }
@@ -82,7 +82,7 @@ pub async fn send_initial_heartbeats(state: &NodeState) {
 fn begin_heartbeat_round(state: &NodeState, join_addresses: &[String]) -> Option<Vec<HeartbeatTarget>> {
     let map = state.map();
     let level = state.level();
-    let local_disks = state.local_disks();
+    let local_disks = state.open_local_disks();
     let mut peers = state.peers.lock();
     peers.mark_local_disks_up(local_disks.iter().filter(|disk| disk.is_up()).map(|disk| disk.id()));
     let mut targets = peers.begin_heartbeat_round(&map, level, join_addresses, &mut rand::rng())?;
@@ -107,7 +107,7 @@ async fn send_full_heartbeats(state: &NodeState, addresses: &HashSet<String>, lo
             }
             Err(error) => check_for_rejection(state, error),
         };
-        log_rejection(address, &outcome, log_rejections);
+        log_if_rejected_and_due(address, &outcome, log_rejections);
         response.err().map(|error| (address.clone(), error))
     });
     state.reports.set_unreachable(join_all(heartbeats).await.into_iter().flatten());
@@ -124,7 +124,7 @@ fn check_for_rejection(state: &NodeState, error: &RpcError) -> Result<(), String
     }
 }
 
-fn log_rejection(address: &str, outcome: &Result<(), String>, is_due: bool) {
+fn log_if_rejected_and_due(address: &str, outcome: &Result<(), String>, is_due: bool) {
     if let Err(why) = outcome
         && is_due
     {
@@ -182,7 +182,7 @@ async fn exchange_delta_heartbeat(
         }
         Err(error) => check_for_rejection(&state, error),
     };
-    log_rejection(&target.address, &outcome, log_rejections);
+    log_if_rejected_and_due(&target.address, &outcome, log_rejections);
     let responder: Option<NodeId> = response.as_ref().ok().filter(|_| outcome.is_ok()).map(|response| response.node.id);
     if let Some(node) = target.node.filter(|node| responder != Some(*node)) {
         state.peers.lock().record_call_failure(node, &target.address);
@@ -265,7 +265,7 @@ async fn adopt_recovered_map(state: &NodeState, address: &str) {
             }
             // Stop the excluded replicas first; otherwise their messages would pass as the recovered cluster's.
             control::stop_unlisted_replicas(state, &peer_view.map).await;
-            state.adopt_map((*peer_view.map).clone());
+            state.adopt_map_if_newer((*peer_view.map).clone());
         }
         Ok(_) => {}
         Err(error) => tracing::debug!(%address, %error, "failed to fetch the recovered cluster map"),
@@ -287,7 +287,7 @@ pub async fn run_map_saver(state: Arc<NodeState>) {
                 || (saved.eq_ignoring_sync_positions(&current) && age < SAVE_INTERVAL)
         };
         if current.map.epoch.0 > 0 && !saved.as_ref().is_some_and(is_saved) {
-            let disks = state.local_disks();
+            let disks = state.open_local_disks();
             let shared = Arc::new(current.clone());
             let saves = disks.iter().filter(|disk| disk.is_up()).map(|disk| {
                 let path = disk.path().to_owned();

@@ -24,7 +24,7 @@ async fn a_disk_that_another_process_has_opened_stops() {
     let node = start_node(dir.path(), 3).await;
     let path = dir.path().join("disk2");
     let mut elsewhere = read_identity(&path);
-    elsewhere.lives = Incarnation::extend_history(&elsewhere.lives, 0);
+    elsewhere.lives = Incarnation::history_with_new_incarnation(&elsewhere.lives, 0);
     elsewhere.write(&path).unwrap();
     wait_until("the disk is closed", || async { node.status().disks.len() == 2 }).await;
     let absent = node.status().absent;
@@ -68,7 +68,7 @@ async fn in_full_a_disk_restored_from_an_old_image_neither_votes_nor_stores_data
         assert!(
             !client.is_up(current.disk) && node.status().replicas.iter().all(|replica| replica.disk != current.disk)
         );
-        let refused = client.overview().await.unwrap().refused;
+        let refused = client.fetch_overview().await.unwrap().refused;
         assert!(refused.len() == 1 && refused[0].why.contains("Empty the directory"), "{refused:?}");
         assert!(has_chunk(&client, read_identity(&dir.path().join("disk1")).disk, chunk, b"since").await);
         node.shutdown().await;
@@ -79,7 +79,7 @@ async fn in_full_a_disk_restored_from_an_old_image_neither_votes_nor_stores_data
 async fn a_shutdown_waits_for_the_last_user_of_a_database() {
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
-    let held = node.context.state.local_disks()[0].db.clone();
+    let held = node.context.state.open_local_disks()[0].db.clone();
     let database = Arc::downgrade(&held);
     let mut shutdown = Box::pin(node.shutdown());
     assert!(tokio::time::timeout(DB_CLOSE_GRACE / 3, &mut shutdown).await.is_err());

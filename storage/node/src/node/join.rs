@@ -102,7 +102,7 @@ pub async fn join_or_form_cluster(
             };
             failures.push(format!("{}: {why}", seed.address));
         }
-        let polls = seeds.failures.iter().map(|(address, error)| poll_ballot(&rpc, address, error));
+        let polls = seeds.failures.iter().map(|(address, error)| fetch_ballot_if_waiting(&rpc, address, error));
         for ((address, error), ballot) in seeds.failures.iter().zip(join_all(polls).await) {
             match (ballot, error) {
                 (Some(ballot), _) => ballots.push(ballot),
@@ -206,7 +206,7 @@ fn reason_to_wait(seeds: &SeedResponses, seed: &SeedNode) -> Option<String> {
 }
 
 /// Returns the ballot of a node that refused its view with `error`, if it is also waiting for a cluster to form.
-async fn poll_ballot(rpc: &RpcClient, address: &str, error: &RpcError) -> Option<FormationBallot> {
+async fn fetch_ballot_if_waiting(rpc: &RpcClient, address: &str, error: &RpcError) -> Option<FormationBallot> {
     match error {
         RpcError::Typed { .. } => rpc.fetch_ballot(address).await.ok(),
         _ => None,

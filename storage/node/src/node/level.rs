@@ -86,7 +86,7 @@ pub async fn report_or_raise_levels(
     state: &NodeState,
     raise_to: Option<UpgradeLevels>,
 ) -> Result<LevelReport, ServiceError> {
-    let disks = state.local_disks();
+    let disks = state.open_local_disks();
     if let Some(levels) = raise_to {
         raise_levels(state, &disks, levels).await.map_err(ServiceError::Refused)?;
     }
@@ -103,7 +103,7 @@ pub async fn report_or_raise_levels(
 /// Raises the cluster levels on `disks`, then in memory. If a disk fails, the levels in memory are still raised, and
 /// the error is returned.
 async fn raise_levels(state: &NodeState, disks: &[Arc<LocalDisk>], levels: UpgradeLevels) -> Result<(), String> {
-    let levels = state.levels.current().merge(levels);
+    let levels = state.levels.current().max_of_each(levels);
     if levels.required > ClusterLevel::NEWEST {
         return Err(format!(
             "this node supports cluster levels up to {}, not {}",
@@ -113,7 +113,7 @@ async fn raise_levels(state: &NodeState, disks: &[Arc<LocalDisk>], levels: Upgra
     }
     let writes = disks.iter().filter(|disk| disk.identity_file.levels() != levels).map(async |disk| {
         let file = disk.identity_file.clone();
-        let write = move || file.update(|identity| identity.levels = identity.levels.merge(levels));
+        let write = move || file.update(|identity| identity.levels = identity.levels.max_of_each(levels));
         let cause = match tokio::time::timeout(WRITE_TIMEOUT, disk.state_writes.run_blocking(write)).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => error.to_string(),
@@ -127,7 +127,7 @@ async fn raise_levels(state: &NodeState, disks: &[Arc<LocalDisk>], levels: Upgra
     if levels.active > current.active {
         tracing::info!(cluster_level = %levels.active, "enabled newer data formats (raised the cluster level)");
     }
-    *current = current.merge(levels);
+    *current = current.max_of_each(levels);
     written.into_iter().collect()
 }
 
@@ -162,10 +162,10 @@ pub async fn run_level_polling(context: Arc<NodeContext>) {
     let state = &context.state;
     while state.levels.current().active < ClusterLevel::NEWEST {
         tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
-        poll_peer_levels(state, &state.local_disks()).await;
+        poll_peer_levels(state, &state.open_local_disks()).await;
         let UpgradeLevels { required, active } = state.levels.current();
         if required > active
-            && let Err(error) = complete_upgrade(&context, required).await
+            && let Err(error) = complete_upgrade_if_decided(&context, required).await
         {
             tracing::debug!(%error, "failed to complete the upgrade");
         }
@@ -174,13 +174,13 @@ pub async fn run_level_polling(context: Arc<NodeContext>) {
 
 /// Commits `level` in all Raft groups and on this node, if the root group has committed it. That commit decides the
 /// upgrade.
-async fn complete_upgrade(context: &NodeContext, level: ClusterLevel) -> Result<(), String> {
+async fn complete_upgrade_if_decided(context: &NodeContext, level: ClusterLevel) -> Result<(), String> {
     let committed = context.client.read(ROOT_GROUP, queries::Level {}).await.map_err(|error| error.to_string())?;
     if committed < level {
         return Ok(());
     }
     commit_level(&context.client, &context.state.map(), level).await.map_err(|error| error.to_string())?;
-    raise_levels(&context.state, &context.state.local_disks(), UpgradeLevels::settled_at(level)).await
+    raise_levels(&context.state, &context.state.open_local_disks(), UpgradeLevels::settled_at(level)).await
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ async fn an_interrupted_finish_is_completed_only_once_the_root_group_has_decided
 
     let node = start_node(dir.path(), 1).await;
     assert_eq!(node.context.state.levels.check_caller_level(ClusterLevel::V1, None), Err(ClusterLevel::NEWEST));
-    complete_upgrade(&node.context, ClusterLevel::NEWEST).await.unwrap();
+    complete_upgrade_if_decided(&node.context, ClusterLevel::NEWEST).await.unwrap();
     assert_eq!((node.client().level(), stored_format_and_levels(dir.path(), 1)), (ClusterLevel::V1, (3, prepared)));
     assert_groups_are_at(&node, ClusterLevel::V1).await;
 
@@ -125,7 +125,7 @@ async fn a_level_above_the_newest_is_neither_stored_nor_opened() {
     let future = UpgradeLevels::settled_at(ClusterLevel(ClusterLevel::NEWEST.0 + 1));
     assert!(matches!(report_or_raise_levels(&node.context.state, Some(future)).await, Err(ServiceError::Refused(_))));
     assert_eq!(stored_format_and_levels(dir.path(), 1), (3, UpgradeLevels::settled_at(ClusterLevel::NEWEST)));
-    let file = node.context.state.local_disks()[0].identity_file.clone();
+    let file = node.context.state.open_local_disks()[0].identity_file.clone();
     node.shutdown().await;
     file.update(|identity| identity.levels = future).unwrap();
     assert!(matches!(Node::start(test_options(dir.path(), 1)).await, Err(StartError::NewerLevel { .. })));

@@ -142,7 +142,9 @@ impl Node {
         let address = sockets.address;
         let advertised_address = match &options.advertise {
             Some(advertised) => with_bound_port(advertised, address.port()),
-            None if address.ip().is_unspecified() => advertise::infer_address(&options.join, address).await,
+            None if address.ip().is_unspecified() => {
+                advertise::wait_for_address_to_advertise(&options.join, address).await
+            }
             None => address.to_string(),
         };
         let announcement = if options.mdns || mdns::is_requested(&options.join) {
@@ -172,7 +174,7 @@ impl Node {
         for absent in &absent {
             tracing::warn!(path = %absent.path.display(), reason = absent.reason, "a disk is missing");
         }
-        let secrets = NodeSecrets::load(&present, &options, forming).await?;
+        let secrets = NodeSecrets::load_or_generate(&present, &options, forming).await?;
         let keyring = options.master_keys.with_cluster_keys(&secrets.cluster);
         options.master_keys = keyring.map_err(|error| StartError::Settings(error.to_string()))?;
         let mut resources = DiskResources::new(&options);
@@ -245,7 +247,9 @@ impl Node {
             self.shutdown().await;
             return Err(error);
         }
-        self.background.start(&context, &started, self.root_credentials.clone(), forming, observer).await;
+        self.background
+            .start_and_await_registration(&context, &started, self.root_credentials.clone(), forming, observer)
+            .await;
         Ok(self)
     }
 
@@ -291,7 +295,7 @@ impl Node {
 
     async fn problems_unboxed(&self) -> Vec<ClusterProblem> {
         let reports = self.context.client.node_reports().await;
-        let Ok(overview) = self.context.client.overview().await else { return Vec::new() };
+        let Ok(overview) = self.context.client.fetch_overview().await else { return Vec::new() };
         let unavailable: Vec<_> =
             self.group_readiness().into_iter().filter(|(_, ready)| !ready).map(|(group, _)| group).collect();
         ClusterFacts { overview: &overview, reports: &reports, unavailable: &unavailable }.problems()
@@ -336,7 +340,7 @@ impl Node {
     async fn shutdown_unboxed(self) {
         self.server.stop(SERVER_SHUTDOWN_GRACE).await;
         self.background.stop().await;
-        let disks = self.context.state.local_disks();
+        let disks = self.context.state.open_local_disks();
         for disk in &disks {
             disk.stop.cancel();
         }
@@ -394,7 +398,11 @@ struct NodeSecrets {
 impl NodeSecrets {
     /// Loads the cluster secret and the root user's credentials. The credentials are generated only when a cluster is
     /// formed; a joining node need not know them, and a restored cluster gets its root user from the backup.
-    async fn load(present: &[LockedDirectory], options: &NodeOptions, forming: bool) -> Result<Self, StartError> {
+    async fn load_or_generate(
+        present: &[LockedDirectory],
+        options: &NodeOptions,
+        forming: bool,
+    ) -> Result<Self, StartError> {
         let paths: Vec<PathBuf> = present.iter().map(|directory| directory.path.clone()).collect();
         let secret = options.secret.clone();
         let root = options.root.clone();
@@ -517,7 +525,7 @@ async fn start_all_replicas(state: &NodeState, disks: Vec<Arc<LocalDisk>>, formi
             Err(disk::ClassifiedFailure { failure: why, .. }) => {
                 tracing::error!(disk = %disk.id(), %why, "a disk cannot be used");
                 state.mark_disk_absent(disk.path().to_owned(), why);
-                state.replicas.remove_disk(disk.id()).await;
+                state.replicas.stop_disk_replicas_and_close(disk.id()).await;
                 disk.close().await;
                 None
             }

@@ -74,7 +74,7 @@ pub(super) async fn put_object_on(
     let chunk = ChunkId::from_content(GROUP, data);
     let mut acknowledged = 0;
     for (bit, disk) in disks.iter().enumerate().filter(|(_, disk)| client.is_up(**disk)) {
-        client.disk(*disk).unwrap().put(chunk, vec![Bytes::from_static(data)]).await.unwrap();
+        client.disk_service(*disk).unwrap().put(chunk, vec![Bytes::from_static(data)]).await.unwrap();
         acknowledged |= 1 << bit;
     }
     let body = NewBody::Chunks {
@@ -93,7 +93,7 @@ pub(super) async fn put_object_on(
 }
 
 pub(super) async fn has_chunk(client: &Client, disk: DiskId, chunk: ChunkId, data: &[u8]) -> bool {
-    match client.disk(disk).unwrap().get(chunk, 0..data.len() as u32).await {
+    match client.disk_service(disk).unwrap().get(chunk, 0..data.len() as u32).await {
         Ok(pieces) => pieces.concat() == data,
         Err(DiskError::NotFound | DiskError::Unreadable(_) | DiskError::Unavailable(_)) => false,
         Err(error) => panic!("{error}"),
@@ -114,7 +114,7 @@ async fn a_node_of_three_disks_forms_a_cluster_and_keeps_its_data_across_a_resta
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 3).await;
     assert!(node.is_ready());
-    assert_eq!((node.map().copy_count(), node.map().groups.len()), (3, 5));
+    assert_eq!((node.map().achievable_copy_count(), node.map().groups.len()), (3, 5));
     assert!(node.map().groups.iter().all(|group| group.replicas.len() == 3));
     let root = node.root_credentials().0.cloned();
     let is_generated = node.root_credentials().1;
@@ -144,7 +144,7 @@ async fn one_disk_forms_a_cluster_of_one_copy() {
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
     assert!(node.is_ready());
-    assert_eq!(node.map().copy_count(), 1);
+    assert_eq!(node.map().achievable_copy_count(), 1);
     create_test_bucket(&node.client(), "things").await;
     node.shutdown().await;
 }
@@ -202,7 +202,7 @@ async fn a_disk_that_is_missing_at_a_start_is_absent_until_it_comes_back() {
     assert!(node.is_ready() && !disk_path.exists());
     let client = node.client();
     let chunk = put_object(&client, bucket, "one", b"one").await;
-    assert!(!client.is_up(ids[0]) && client.disk(ids[0]).is_some());
+    assert!(!client.is_up(ids[0]) && client.disk_service(ids[0]).is_some());
     node.shutdown().await;
 
     let node = start_node(dir.path(), 3).await;
@@ -253,7 +253,7 @@ async fn unreferenced_chunks_are_deleted_after_the_grace_time_and_live_ones_stay
     let deleted = put_object(&client, bucket, "deleted", b"deleted").await;
     let orphan = ChunkId::from_content(GROUP, b"orphan");
     let disks: Vec<DiskId> = node.map().disks.iter().map(|disk| disk.id).collect();
-    client.disk(disks[0]).unwrap().put(orphan, vec![Bytes::from_static(b"orphan")]).await.unwrap();
+    client.disk_service(disks[0]).unwrap().put(orphan, vec![Bytes::from_static(b"orphan")]).await.unwrap();
     let target = cairn_storage_api::meta::command::DeleteTarget {
         key: "deleted".to_owned(),
         condition: WriteCondition::Always,
@@ -279,13 +279,13 @@ async fn a_missing_copy_that_is_not_queued_is_found_after_a_restart() {
     let client = node.client();
     let bucket = create_test_bucket(&client, "things").await;
     let chunk = put_object(&client, bucket, "a", b"a chunk").await;
-    let lacking_disk = node.context.state.local_disks()[2].clone();
+    let lacking_disk = node.context.state.open_local_disks()[2].clone();
     // A concurrent scan clears the garbage mark.
     wait_until("the copy is dropped", || async {
         lacking_disk.store.mark_garbage(vec![chunk]).await.unwrap();
         // Let the millisecond clock advance past the mark.
         tokio::time::sleep(Duration::from_millis(5)).await;
-        lacking_disk.store.sweep_marked(chunk, 1).await.unwrap()
+        lacking_disk.store.delete_if_marked_past_grace(chunk, 1).await.unwrap()
     })
     .await;
     assert!(!has_chunk(&client, lacking_disk.id(), chunk, b"a chunk").await);
@@ -293,7 +293,7 @@ async fn a_missing_copy_that_is_not_queued_is_found_after_a_restart() {
     node.shutdown().await;
     let node = start_node(dir.path(), 3).await;
     let client = node.client();
-    let lacking_disk = node.context.state.local_disks()[2].id();
+    let lacking_disk = node.context.state.open_local_disks()[2].id();
     wait_until("the copy is restored", || has_chunk(&client, lacking_disk, chunk, b"a chunk")).await;
     node.shutdown().await;
 }
@@ -313,7 +313,7 @@ async fn a_remote_client_behaves_like_an_in_process_one() {
     let disk = node.map().disks[0].id;
     assert!(has_chunk(&client, disk, chunk, b"the bytes of an object").await);
     assert!(has_chunk(&node.client(), disk, chunk, b"the bytes of an object").await);
-    let service = client.disk(disk).unwrap();
+    let service = client.disk_service(disk).unwrap();
     assert_eq!(service.get(chunk, 4..9).await.unwrap().concat(), b"bytes");
     let other = ChunkId::from_content(GROUP, b"not there");
     assert_eq!(service.touch(vec![chunk, other]).await.unwrap(), [true, false]);
@@ -322,7 +322,7 @@ async fn a_remote_client_behaves_like_an_in_process_one() {
     let wrong_bytes = service.put(other, vec![Bytes::from_static(b"not these bytes")]).await;
     assert!(matches!(wrong_bytes, Err(DiskError::Refused(_))), "{wrong_bytes:?}");
     assert!(!has_chunk(&node.client(), disk, other, b"not there").await);
-    assert!(client.disk(DiskId::random()).is_none());
+    assert!(client.disk_service(DiskId::random()).is_none());
 
     let lookup = |number: u64| {
         let key = if number.is_multiple_of(3) { "absent" } else { "a" }.to_owned();

@@ -34,7 +34,7 @@ async fn start_stalled_upload(node: &Node, signer: &RpcSigner, disk: DiskId, num
     let mut headers = HeaderMap::new();
     let map = node.map();
     let context = RpcContext { cluster: Some((map.cluster, map.generation.stamp())), from: None, to: None };
-    signer.sign(&mut headers, &Method::PUT, &target, SignedBody::Chunk, &context, now_ms());
+    signer.add_signature_headers(&mut headers, &Method::PUT, &target, SignedBody::Chunk, &context, now_ms());
     let mut head = format!("PUT {target} HTTP/1.1\r\nhost: node\r\ncontent-length: {}\r\n", 1 << 20);
     for (name, value) in &headers {
         head.push_str(&format!("{name}: {}\r\n", value.to_str().unwrap()));
@@ -61,7 +61,10 @@ async fn stalled_chunk_uploads_leave_a_node_up_and_trigger_no_scan() {
         let other = second.map();
         let mut rows = map.layout.tables().flat_map(|(_, table)| table.rows());
         let is_filled = rows.all(|row| row.slots.len() == 2 && row.slots.iter().all(|slot| !slot.filling));
-        is_filled && map.copy_count() == 2 && map == other && map.groups.iter().all(|group| group.replicas.len() == 2)
+        is_filled
+            && map.achievable_copy_count() == 2
+            && map == other
+            && map.groups.iter().all(|group| group.replicas.len() == 2)
     };
     wait_until("the nodes know each other", || async { is_quiet().await && ClusterDisks::is_up(&**state, disk) }).await;
     let change_count = MaintenanceNode::generation(&*second.context);

@@ -34,7 +34,7 @@ impl ReachabilityTracker {
     }
 
     /// Returns the peers that respond to this node, and have confirmed that they cannot reach it.
-    pub fn unreached_by(&self) -> Vec<NodeId> {
+    pub fn peers_that_cannot_reach_us(&self) -> Vec<NodeId> {
         self.unreached_by.lock().iter().copied().filter(|node| self.is_silent(*node)).collect()
     }
 
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     /// Returns the nodes that may take over from node 0, given the nodes that each of three voters reaches.
-    fn successors(reached: [&[u64]; 3]) -> Vec<u64> {
+    fn eligible_successors(reached: [&[u64]; 3]) -> Vec<u64> {
         let voters = [0, 1, 2].map(NodeId);
         let graph = ReachabilityGraph(
             voters.into_iter().zip(reached.map(|nodes| nodes.iter().copied().map(NodeId).collect())).collect(),
@@ -162,10 +162,10 @@ mod tests {
 
     #[test]
     fn a_leader_hands_over_only_to_a_voter_that_more_nodes_reach_and_that_can_be_elected() {
-        assert_eq!(successors([&[0, 1, 2], &[1, 2], &[1, 2]]), [1, 2]);
-        assert_eq!(successors([&[0, 1, 2], &[1], &[1, 2]]), [2], "node 1 could collect no vote");
-        assert!(successors([&[0, 1], &[1], &[]]).is_empty(), "with node 2 down, only node 0 has a majority");
-        assert!(successors([&[0, 1], &[1, 2], &[2, 0]]).is_empty(), "in a ring, no node is better");
-        assert!(successors([&[0, 1, 2]; 3]).is_empty());
+        assert_eq!(eligible_successors([&[0, 1, 2], &[1, 2], &[1, 2]]), [1, 2]);
+        assert_eq!(eligible_successors([&[0, 1, 2], &[1], &[1, 2]]), [2], "node 1 could collect no vote");
+        assert!(eligible_successors([&[0, 1], &[1], &[]]).is_empty(), "with node 2 down, only node 0 has a majority");
+        assert!(eligible_successors([&[0, 1], &[1, 2], &[2, 0]]).is_empty(), "in a ring, no node is better");
+        assert!(eligible_successors([&[0, 1, 2]; 3]).is_empty());
     }
 }

@@ -30,7 +30,7 @@ async fn recovery_from_one_of_two_disks_keeps_all_acknowledged_writes() {
     again.execute().await.unwrap();
     let node = start_node(dir.path(), 1).await;
     assert!(node.is_ready());
-    assert_eq!(node.map().copy_count(), 1);
+    assert_eq!(node.map().achievable_copy_count(), 1);
     let client = node.client();
     assert!(has_chunk(&client, survivor, chunk, b"a chunk").await);
     let more = put_object_on(&client, bucket, "b", b"another", &[survivor]).await;
@@ -72,14 +72,14 @@ async fn recovery_from_one_of_three_disks_keeps_the_writes_it_received() {
     move_disks("", "away");
     let recovering = PlannedRecovery::plan(paths[..1].to_vec()).await.unwrap();
     assert!(recovering.changes().alone.iter().all(|alone| alone.voters == 3));
-    recovering.close().await;
+    recovering.close_disks().await;
     // Nothing was changed: the others still make a majority.
     move_disks("away", "");
     start_node(dir.path(), 3).await.shutdown().await;
     move_disks("", "away");
     PlannedRecovery::plan(paths[..1].to_vec()).await.unwrap().execute().await.unwrap();
     let node = start_node(dir.path(), 1).await;
-    assert!(node.is_ready() && node.map().copy_count() == 1);
+    assert!(node.is_ready() && node.map().achievable_copy_count() == 1);
     let survivor = node.map().groups[0].replicas[0].1;
     assert!(has_chunk(&node.client(), survivor, chunk, b"a chunk").await);
     assert!(cairn_storage_net::cluster::recovery::RecoveryRecord::load(&paths[..1]).is_none());

@@ -88,7 +88,7 @@ async fn in_full_all_of_18_nodes_notice_that_one_has_stopped() {
     let epoch = commit_unannounced_map(observer).await;
     wait_until("a new map has spread", async || clients.iter().all(|client| client.map().epoch >= epoch)).await;
     wait_until("an ordinary node's overview has every node's epoch", async || {
-        let overview = observer.client().overview().await.unwrap();
+        let overview = observer.client().fetch_overview().await.unwrap();
         overview.nodes.iter().filter(|node| node.up && node.epoch >= epoch).count() == 17
     })
     .await;

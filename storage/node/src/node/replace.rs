@@ -49,7 +49,7 @@ async fn retire_replaced_disk(context: &NodeContext, disk: DiskId) -> Result<(),
         Some(DiskState::Active) => DiskState::Out,
         Some(DiskState::Out | DiskState::Draining) => {
             let queued = count_queued_repairs(context, &map).await?;
-            if !is_rebuilt(&map, &context.client.overview().await?, disk, queued) {
+            if !is_rebuilt(&map, &context.client.fetch_overview().await?, disk, queued) {
                 return Ok(());
             }
             // Check the references too: other disks cannot report a chunk that they lack, or hold only bad copies of.
@@ -74,7 +74,7 @@ async fn retire_replaced_disk(context: &NodeContext, disk: DiskId) -> Result<(),
 /// Pieces that are known to be damaged do not count. The chunks that a restore awaits are exempt.
 async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, ClusterUpdateError> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
-    let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();
+    let disks: Vec<_> = up.filter_map(|disk| client.repair_service(disk.id)).collect();
     for group in map.metadata_groups() {
         let mut after = None;
         let mut failures = 0;
@@ -167,13 +167,13 @@ fn is_rebuilt(map: &ClusterMap, overview: &ClusterOverview, disk: DiskId, queued
         row.slot_of(disk).is_none() && !row.leaving.iter().any(|one| one.disk == disk && is_filling(one.position))
     };
     has_other_copies
-        && map.layout.current_tables().all(|(_, table)| table.rows().iter().all(is_handed_over))
+        && map.layout.tables_for_new_pieces().all(|(_, table)| table.rows().iter().all(is_handed_over))
         && map.groups.iter().flat_map(GroupEntry::all_replicas).all(|(_, member)| member != disk)
 }
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_testing::fixtures::{disk, healthy_cluster};
+    use cairn_storage_testing::fixtures::{disk_id, healthy_cluster};
 
     use super::*;
 
@@ -199,11 +199,11 @@ mod tests {
         let rebuilt = |slot: u8, filling: bool| {
             let mut overview = healthy_cluster(6);
             overview.nodes[5].up = false;
-            let slots = vec![Slot { disk: disk(slot), filling }];
-            let leaving = vec![Leaver { disk: disk(6), position: 0 }];
+            let slots = vec![Slot { disk: disk_id(slot), filling }];
+            let leaving = vec![Leaver { disk: disk_id(6), position: 0 }];
             let table = PlacementTable::new(vec![PlacementRow { slots, leaving, ..PlacementRow::default() }]);
             Arc::make_mut(&mut overview.map).layout.copies = table.map(Arc::new);
-            is_rebuilt(&overview.map, &overview, disk(6), 0)
+            is_rebuilt(&overview.map, &overview, disk_id(6), 0)
         };
         assert_eq!([rebuilt(5, false), rebuilt(5, true), rebuilt(6, false)], [true, false, false]);
     }
@@ -214,7 +214,7 @@ mod tests {
             let mut overview = healthy_cluster(6);
             down.iter().for_each(|node| overview.nodes[*node - 1].up = false);
             overview.nodes[1].disks[0].settled = settled;
-            is_rebuilt(&overview.map, &overview, disk(id), queued)
+            is_rebuilt(&overview.map, &overview, disk_id(id), queued)
         };
         assert!(rebuilt(&[6], 6, 5, true) && rebuilt(&[5, 6], 6, 0, true));
         assert!(!rebuilt(&[6], 6, 0, false), "chunks are still being copied");

@@ -65,17 +65,17 @@ impl NodeReportState {
 
 /// Whether any disk of the cluster is known to have a separate metadata directory.
 pub fn has_metadata_directories(state: &NodeState) -> bool {
-    state.local_disks().iter().any(|disk| disk.metadata_volume.is_some())
+    state.open_local_disks().iter().any(|disk| disk.metadata_volume.is_some())
         || state.reports.cache.lock().values().flat_map(|(_, report)| &report.disks).any(|disk| disk.metadata.is_some())
 }
 
 /// Builds this node's diagnostic report.
-pub fn own_report(state: &NodeState) -> NodeReport {
+pub fn build_own_report(state: &NodeState) -> NodeReport {
     let disks = disk_reports(state);
-    let conflict = state.formation.conflict();
+    let conflict = state.formation.recent_address_conflict();
     let unreachable = state.reports.unreachable.lock().clone();
     // The threads of a hung disk are abandoned, and the disk itself is reported.
-    let is_up = |id: &String| state.local_disks().iter().any(|disk| disk.is_up() && disk.id().to_string() == *id);
+    let is_up = |id: &String| state.open_local_disks().iter().any(|disk| disk.is_up() && disk.id().to_string() == *id);
     let tasks = supervisor::task_problems().into_iter().filter(|task| task.disk.as_ref().is_none_or(is_up)).collect();
     NodeReport {
         node: state.node_id,
@@ -87,7 +87,7 @@ pub fn own_report(state: &NodeState) -> NodeReport {
         stalled: state.replicas.stalled_leaders(),
         space_shortages: state.replicas.space_shortages(),
         voters: state.replicas.committed_voters(),
-        unreached_by: state.reachability.unreached_by(),
+        unreached_by: state.reachability.peers_that_cannot_reach_us(),
         tasks,
         lost_replicas: Some(lost_replicas(state)),
         is_audit_due: state.is_audit_due.load(Ordering::Acquire),
@@ -112,7 +112,7 @@ fn lost_replicas(state: &NodeState) -> Vec<(GroupId, ReplicaId)> {
 pub fn disk_reports(state: &NodeState) -> Vec<DiskReport> {
     let reports = &state.reports;
     let map = state.map();
-    let open = state.local_disks();
+    let open = state.open_local_disks();
     let absent = state.absent_disks();
     let entry = |disk: Option<DiskId>, path: &Path, failure: Option<DiskFailure>| DiskReport {
         disk,
@@ -123,8 +123,8 @@ pub fn disk_reports(state: &NodeState) -> Vec<DiskReport> {
     };
     let mut disks = Vec::new();
     for disk in &open {
-        let down =
-            (!disk.is_up()).then(|| disk.store_failure().unwrap_or_else(|| disk.hang_failure("does not respond")));
+        let down = (!disk.is_up())
+            .then(|| disk.store_failure().unwrap_or_else(|| disk.describe_hang_as_failure("does not respond")));
         let space = disk.space();
         let work = if map.layout.uses_ranges() {
             disk.range_progress.pending_work(&map, disk.id())
@@ -179,7 +179,7 @@ pub async fn collect_reports(state: &NodeState) -> Vec<NodeReport> {
         && let Ok(mut reports) = state.rpc.fetch_relay_reports(address).await
     {
         reports.retain(|report| report.node != state.node_id);
-        reports.insert(0, own_report(state));
+        reports.insert(0, build_own_report(state));
         return reports;
     }
     collect_reports_directly(state).await
@@ -188,7 +188,7 @@ pub async fn collect_reports(state: &NodeState) -> Vec<NodeReport> {
 /// Like [`collect`], without the help of a relay.
 pub async fn collect_reports_directly(state: &NodeState) -> Vec<NodeReport> {
     refresh_cached_reports(state, |_| true).await;
-    let mut reports = vec![own_report(state)];
+    let mut reports = vec![build_own_report(state)];
     reports.extend(state.reports.cache.lock().values().map(|(_, report)| report.clone()));
     reports
 }
@@ -219,7 +219,7 @@ async fn refresh_cached_reports(state: &NodeState, is_due: impl Fn(&NodeHeartbea
     let map = state.map();
     let (mut nodes, addresses) = {
         let peers = state.peers.lock();
-        (peers.node_reports(), peers.remote_disk_addresses())
+        (peers.heartbeat_states(), peers.remote_disk_addresses())
     };
     nodes.retain(|status| status.up && map.node(status.id).is_some() && is_due(status));
     let map = &map;

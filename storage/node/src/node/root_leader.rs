@@ -222,7 +222,7 @@ async fn run_range_polling(
 
 /// Returns a disk's report, unless the disk is down, does not respond, or has finished nothing.
 async fn fetch_range_report(context: &NodeContext, id: DiskId) -> Option<(DiskId, RangeReport)> {
-    let disk = context.client.repair_disk(id).filter(|_| context.client.is_up(id))?;
+    let disk = context.client.repair_service(id).filter(|_| context.client.is_up(id))?;
     match tokio::time::timeout(POLL_TIMEOUT, disk.ranges().ok()?.range_report()).await {
         Ok(Ok(report)) => return (report != RangeReport::default()).then_some((id, report)),
         Ok(Err(error)) => tracing::debug!(disk = %id, %error, "failed to poll a disk's progress; will retry"),

@@ -35,7 +35,7 @@ pub struct DiskStatus {
 }
 
 pub fn node_status(state: &NodeState) -> NodeStatus {
-    let disks = state.local_disks();
+    let disks = state.open_local_disks();
     NodeStatus {
         cluster: state.cluster,
         node: state.node_id,

@@ -104,7 +104,7 @@ impl StateMachineStore for GroupStoreAdapter {
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
         let store = self.state.clone();
-        ThreadedSnapshotFrames::start(move |sender| match store.snapshot_reader() {
+        ThreadedSnapshotFrames::spawn_reader_and_await_open(move |sender| match store.snapshot_reader() {
             Ok(reader) => sender.send_all(reader.marker().map(<[u8]>::to_vec), reader),
             Err(error) => drop(sender.opened.send(Err(error))),
         })
@@ -112,7 +112,7 @@ impl StateMachineStore for GroupStoreAdapter {
 
     fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
         let store = self.state.clone();
-        ThreadedSnapshotFrames::start(move |sender| sender.send_all(None, store.export_reader()))
+        ThreadedSnapshotFrames::spawn_reader_and_await_open(move |sender| sender.send_all(None, store.export_reader()))
     }
 
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError> {
@@ -157,7 +157,9 @@ impl FrameSender {
 
 impl ThreadedSnapshotFrames {
     /// Runs `read` on a new thread, and returns once it has opened its view of the state.
-    fn start(read: impl FnOnce(FrameSender) + Send + 'static) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+    fn spawn_reader_and_await_open(
+        read: impl FnOnce(FrameSender) + Send + 'static,
+    ) -> Result<Box<dyn SnapshotFrames>, StoreError> {
         let (opened, opened_receiver) = sync_channel(1);
         let (sender, frames) = mpsc::channel(1);
         let read_error =

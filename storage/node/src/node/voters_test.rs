@@ -14,7 +14,8 @@ use super::*;
 
 /// Waits until all nodes see each other's disks, and no voter is moving or due to move. A join moves voters for seconds.
 pub(super) async fn wait_until_voters_settle(nodes: &[&Node]) {
-    let disks: Vec<_> = nodes.iter().flat_map(|node| node.context.state.local_disks()).map(|disk| disk.id()).collect();
+    let disks: Vec<_> =
+        nodes.iter().flat_map(|node| node.context.state.open_local_disks()).map(|disk| disk.id()).collect();
     let is_settled = |node: &&Node| {
         let map = node.map();
         let state = &*node.context.state;

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     /// Returns how many appends of a mebibyte a disk admits in half a second, if 1,000 are offered.
-    async fn count_admitted(headroom: u64) -> usize {
+    async fn simulate_admitted_appends(headroom: u64) -> usize {
         let pace = CatchUpPacer::default();
         pace.set_headroom(headroom);
         let mut count = 0;
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_backlog_takes_only_a_part_of_the_free_space_before_the_next_measurement() {
-        assert!((20..=25).contains(&count_admitted(80 << 20).await));
-        assert_eq!(count_admitted(10 << 30).await, 1_000);
+        assert!((20..=25).contains(&simulate_admitted_appends(80 << 20).await));
+        assert_eq!(simulate_admitted_appends(10 << 30).await, 1_000);
     }
 }

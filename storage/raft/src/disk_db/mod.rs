@@ -146,7 +146,7 @@ impl DiskDb {
         let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
         durable::create_dir(path).map_err(io_error)?;
         damage::undo_interrupted_swap(path).map_err(io_error)?;
-        check_format(path)?;
+        check_or_create_format_file(path)?;
         let promised = watermark::read(path)?;
 
         let DiskDbOptions { cache, write_buffers, column_families, reserve } = options;
@@ -268,8 +268,8 @@ impl DiskDb {
     }
 
     /// Like [`DiskDb::mark_failed`], for a failure that a RocksDB error of this `kind` caused.
-    pub fn fail_with_kind(&self, kind: DatabaseErrorKind, reason: &str) {
-        self.writer.fail_with_kind(kind, reason);
+    pub fn mark_failed_with_kind(&self, kind: DatabaseErrorKind, reason: &str) {
+        self.writer.mark_failed_with_kind(kind, reason);
     }
 
     /// Returns the kind of the RocksDB error behind [`DiskDb::watch_failure`]. It is set before the failure is visible.
@@ -300,7 +300,7 @@ impl DiskDb {
     }
 
     /// Estimates the unflushed bytes, which the next start would write to table files. Blocks the thread.
-    pub fn unflushed_bytes(&self) -> u64 {
+    pub fn estimate_unflushed_bytes(&self) -> u64 {
         let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
         let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
         // Take the smaller estimate: memtables grow in blocks, and write-ahead logs also hold flushed data.
@@ -308,10 +308,10 @@ impl DiskDb {
     }
 
     /// Returns the size of the database's files. Blocks the thread.
-    pub fn stored_bytes(&self) -> u64 {
+    pub fn measure_file_bytes(&self) -> u64 {
         // The files depend on the timing of RocksDB's threads, which a seed cannot reproduce.
         if runtime::is_simulated() {
-            let bytes = self.family_names.iter().filter_map(|name| self.live_bytes(name, u64::MAX)).sum();
+            let bytes = self.family_names.iter().filter_map(|name| self.scan_live_bytes_up_to(name, u64::MAX)).sum();
             runtime::simulate_database_size(&self.path, bytes);
             return bytes;
         }
@@ -397,12 +397,12 @@ impl DiskDb {
     pub(crate) fn has_unsaved_watermark(&self) -> bool {
         self.synced_sequence() > self.saved_watermark.load(Ordering::Relaxed)
             && !self.writer.has_failed()
-            && !self.is_exhausted()
+            && !self.is_space_exhausted()
     }
 
     /// Saves the fsynced sequence number in the watermark file if it has grown, so that the next start can detect lost
     /// writes. Called every few seconds. Blocks the thread.
-    pub(crate) fn save_watermark(&self) {
+    pub(crate) fn save_watermark_if_advanced(&self) {
         // Do not queue behind an earlier call that hangs.
         let Some(_noting) = self.watermark_lock.try_lock() else { return };
         if !self.has_unsaved_watermark() {
@@ -420,8 +420,8 @@ impl DiskDb {
     /// Writes and fsyncs queued changes, then stops the writer. The database closes when its last reference is dropped.
     /// Blocks the thread.
     pub fn close(&self) {
-        self.writer.stop();
-        self.save_watermark();
+        self.writer.drain_and_stop();
+        self.save_watermark_if_advanced();
         if !self.writer.has_failed() {
             self.db.cancel_all_background_work(true);
         }
@@ -431,8 +431,8 @@ impl DiskDb {
     /// write-ahead log. Skips the flush if the disk is too full to compact. Blocks the thread.
     pub(crate) fn flush_and_close(&self) {
         // Do these first: if the flush times out, everything after it is abandoned too.
-        self.writer.stop();
-        self.save_watermark();
+        self.writer.drain_and_stop();
+        self.save_watermark_if_advanced();
         if self.memtable_bytes() >= MIN_FLUSH_AT_CLOSE_BYTES
             && self.is_compaction_enabled()
             && !self.writer.has_failed()
@@ -447,7 +447,7 @@ impl DiskDb {
 
 impl Drop for DiskDb {
     fn drop(&mut self) {
-        self.writer.stop();
+        self.writer.drain_and_stop();
     }
 }
 
@@ -459,7 +459,7 @@ pub(crate) fn writer_families(db: &DB) -> io::Result<(Arc<BoundColumnFamily<'_>>
     Ok((column_family(db, LOG_FAMILY)?, column_family(db, STATE_FAMILY)?))
 }
 
-fn check_format(path: &Path) -> Result<(), DiskDbOpenError> {
+fn check_or_create_format_file(path: &Path) -> Result<(), DiskDbOpenError> {
     let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
     let file = path.join("format");
     match fs::read(&file) {

@@ -18,7 +18,7 @@ pub(super) struct RecoveryFloors(Mutex<HashMap<(GroupId, ReplicaId), Option<LogI
 
 impl DiskDb {
     /// Returns a replica's recovery floor, if it has one. The first call for a replica blocks the thread.
-    pub(crate) fn recovery_floor(&self, group: GroupId, replica: ReplicaId) -> io::Result<Option<LogId>> {
+    pub(crate) fn load_recovery_floor(&self, group: GroupId, replica: ReplicaId) -> io::Result<Option<LogId>> {
         if let Some(floor) = self.recovery_floors.0.lock().get(&(group, replica)) {
             return Ok(*floor);
         }
@@ -29,7 +29,7 @@ impl DiskDb {
 
     /// Durably raises a replica's recovery floor to at least `floor`. Blocks the thread.
     pub(crate) fn raise_recovery_floor(&self, group: GroupId, replica: ReplicaId, floor: LogId) -> io::Result<()> {
-        let stored = self.recovery_floor(group, replica)?;
+        let stored = self.load_recovery_floor(group, replica)?;
         let written = {
             let mut floors = self.recovery_floors.0.lock();
             let highest = floors.entry((group, replica)).or_insert(stored);

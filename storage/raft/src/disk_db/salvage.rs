@@ -38,7 +38,10 @@ impl SalvagedDatabase {
     ///
     /// # Errors
     /// The copy cannot be written, or does not open either.
-    pub fn prepare(path: &Path, open: impl Fn(&Path) -> Result<Arc<DiskDb>, DiskDbOpenError>) -> io::Result<Self> {
+    pub fn copy_and_repair(
+        path: &Path,
+        open: impl Fn(&Path) -> Result<Arc<DiskDb>, DiskDbOpenError>,
+    ) -> io::Result<Self> {
         let watermark = watermark::read(path).map_err(io::Error::other)?;
         let copy = path.with_extension("salvage");
         let mut salvaged = Self { original: path.to_owned(), copy, corrected: Vec::new(), lost_records: 0 };

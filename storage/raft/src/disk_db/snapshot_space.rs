@@ -24,7 +24,7 @@ pub(crate) enum SnapshotSpaceOutcome {
 
 impl SnapshotReservations {
     /// Reserves `bytes` of the `usable_bytes` space for a group, in place of its earlier reservation.
-    pub(crate) fn reserve(&self, group: GroupId, bytes: u64, usable_bytes: u64) -> SnapshotSpaceOutcome {
+    pub(crate) fn try_reserve(&self, group: GroupId, bytes: u64, usable_bytes: u64) -> SnapshotSpaceOutcome {
         let mut reserved = self.0.lock();
         reserved.retain(|other, (_, renewed)| *other != group && renewed.elapsed() < RESERVATION_TTL);
         if reserved.values().fold(bytes, |sum, (others, _)| sum.saturating_add(*others)) <= usable_bytes {
@@ -42,7 +42,7 @@ impl SnapshotReservations {
     }
 
     /// Renews a group's reservation, of which `arrived_bytes` more bytes are now on the disk.
-    pub(crate) fn renew(&self, group: GroupId, arrived_bytes: u64) {
+    pub(crate) fn renew_and_deduct_arrived(&self, group: GroupId, arrived_bytes: u64) {
         if let Some((bytes, renewed)) = self.0.lock().get_mut(&group) {
             *bytes = bytes.saturating_sub(arrived_bytes);
             *renewed = Instant::now();
@@ -58,14 +58,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn snapshots_that_do_not_fit_together_take_turns() {
         let reservations = SnapshotReservations::default();
-        assert_eq!(reservations.reserve(GroupId(1), 101, 100), TooLarge);
-        assert_eq!(reservations.reserve(GroupId(1), 60, 100), Granted);
-        assert_eq!(reservations.reserve(GroupId(1), 70, 100), Granted, "a new transfer replaces the old one");
-        assert_eq!(reservations.reserve(GroupId(2), 40, 100), Contended);
-        reservations.renew(GroupId(1), 70);
-        assert_eq!(reservations.reserve(GroupId(2), 40, 30), Contended);
+        assert_eq!(reservations.try_reserve(GroupId(1), 101, 100), TooLarge);
+        assert_eq!(reservations.try_reserve(GroupId(1), 60, 100), Granted);
+        assert_eq!(reservations.try_reserve(GroupId(1), 70, 100), Granted, "a new transfer replaces the old one");
+        assert_eq!(reservations.try_reserve(GroupId(2), 40, 100), Contended);
+        reservations.renew_and_deduct_arrived(GroupId(1), 70);
+        assert_eq!(reservations.try_reserve(GroupId(2), 40, 30), Contended);
         tokio::time::advance(RESERVATION_TTL).await;
-        assert_eq!(reservations.reserve(GroupId(2), 40, 30), TooLarge);
-        assert_eq!(reservations.reserve(GroupId(2), 40, 90), Granted);
+        assert_eq!(reservations.try_reserve(GroupId(2), 40, 30), TooLarge);
+        assert_eq!(reservations.try_reserve(GroupId(2), 40, 90), Granted);
     }
 }

@@ -73,7 +73,7 @@ impl DiskDb {
     }
 
     /// Flushes the state machines' memtables that hold many tombstones. The disk must have free space. Blocks the thread.
-    pub(crate) fn flush_tombstones(&self) {
+    pub(crate) fn flush_tombstone_heavy_memtables(&self) {
         // Do not queue behind an earlier call that hangs.
         let Some(_flushing) = self.tombstones.flush_lock.try_lock() else { return };
         self.tombstones.skipped_since_flush.store(0, Ordering::Relaxed);
@@ -181,7 +181,7 @@ mod tests {
         }
         assert!(db.has_tombstones_to_flush());
 
-        db.flush_tombstones();
+        db.flush_tombstone_heavy_memtables();
         assert!(!db.has_tombstones_to_flush());
         let deadline = Instant::now() + Duration::from_secs(30);
         while list() > 0 {

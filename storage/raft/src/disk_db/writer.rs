@@ -153,7 +153,7 @@ impl RaftLogWriter {
     }
 
     /// Queues changes, in order with all that were queued before. With `sync` they are fsynced before `on_done` is called.
-    pub(crate) fn submit(
+    pub(crate) fn enqueue_with_callback(
         &self,
         changes: Vec<RaftDbChange>,
         sync: bool,
@@ -179,14 +179,14 @@ impl RaftLogWriter {
         }
     }
 
-    /// Submits immediately, like [`RaftLogWriter::submit`], and returns a future for the result.
+    /// Submits immediately, like [`RaftLogWriter::enqueue_with_callback`], and returns a future for the result.
     pub(crate) fn write(
         &self,
         changes: Vec<RaftDbChange>,
         sync: bool,
     ) -> impl Future<Output = io::Result<()>> + Send + use<> {
         let (tx, rx) = tokio::sync::oneshot::channel();
-        self.submit(changes, sync, move |result| {
+        self.enqueue_with_callback(changes, sync, move |result| {
             // The caller may have stopped waiting.
             let _ = tx.send(result);
         });
@@ -215,10 +215,10 @@ impl RaftLogWriter {
     }
 
     pub(crate) fn mark_failed(&self, why: &str) {
-        self.fail_with_kind(DatabaseErrorKind::Other, why);
+        self.mark_failed_with_kind(DatabaseErrorKind::Other, why);
     }
 
-    pub(crate) fn fail_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
+    pub(crate) fn mark_failed_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
         let is_first = self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
             self.failure_kind.get_or_init(|| kind);
@@ -232,7 +232,7 @@ impl RaftLogWriter {
     }
 
     /// Writes the queued requests and stops the thread.
-    pub(crate) fn stop(&self) {
+    pub(crate) fn drain_and_stop(&self) {
         self.queue.lock().stopping = true;
         self.request_available.notify_one();
         let thread = self.thread.lock().take();
@@ -302,7 +302,7 @@ impl RaftLogWriter {
             self.try_write(db, &requests, sync, scratch)
         };
         if let Err(error) = &result {
-            self.fail_with_kind(classify_io_error(error), &error.to_string());
+            self.mark_failed_with_kind(classify_io_error(error), &error.to_string());
         }
         self.statistics.requests.fetch_add(requests.len() as u64, Ordering::Relaxed);
         self.queue.lock().bytes -= requests.iter().map(|request| request.bytes).sum::<usize>();

@@ -40,7 +40,7 @@ impl AppendSizer {
     }
 
     /// Records that an append of `bytes` succeeded or failed after the time `elapsed`.
-    pub(super) fn record_append(&mut self, bytes: usize, elapsed: Duration, has_succeeded: bool) {
+    pub(super) fn adjust_limit_after_append(&mut self, bytes: usize, elapsed: Duration, has_succeeded: bool) {
         self.limit = match has_succeeded {
             false if elapsed > TARGET_APPEND_TIME => MIN_APPEND_BYTES,
             true if elapsed > TARGET_APPEND_TIME => {
@@ -66,7 +66,7 @@ mod tests {
             let (count, bytes, timeout) =
                 size.plan_append(std::iter::repeat_n(entry, remaining.min((2 << 20) / entry)));
             let elapsed = Duration::from_secs_f64(bytes as f64 / bytes_per_second);
-            size.record_append(bytes, elapsed.min(timeout), elapsed <= timeout);
+            size.adjust_limit_after_append(bytes, elapsed.min(timeout), elapsed <= timeout);
             if elapsed <= timeout {
                 remaining -= count
             } else {

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 
-use super::read::read_index;
+use super::read::confirm_read_index;
 use super::replica::Replica;
 use crate::proposer::GroupRequestError;
 use crate::store::SnapshotFrames;
@@ -58,12 +58,12 @@ impl BackupExports {
         *self.0.lock() = OpenExports { is_closed: true, ..OpenExports::default() };
     }
 
-    fn open_attempt(&self, id: u64) -> Option<u32> {
+    fn attempt_of_open_export(&self, id: u64) -> Option<u32> {
         self.0.lock().by_backup.get(&id).map(|export| export.attempt)
     }
 
     /// Adds an export in place of that of an earlier attempt. Returns whether this attempt's export is now open.
-    fn insert(&self, id: u64, attempt: u32, frames: Box<dyn SnapshotFrames>) -> bool {
+    fn insert_if_newer_attempt(&self, id: u64, attempt: u32, frames: Box<dyn SnapshotFrames>) -> bool {
         let mut open = self.0.lock();
         if !open.is_closed && open.by_backup.get(&id).is_none_or(|export| export.attempt < attempt) {
             open.by_backup.insert(id, BackupExport { attempt, frames: Arc::new(Mutex::new(frames)), current: None });
@@ -72,7 +72,7 @@ impl BackupExports {
     }
 
     /// Returns the read of frame `number`, after starting it if that is the next frame.
-    fn frame_read(&self, id: u64, attempt: u32, number: u64) -> Result<FrameRead, &'static str> {
+    fn get_or_start_frame_read(&self, id: u64, attempt: u32, number: u64) -> Result<FrameRead, &'static str> {
         let mut open = self.0.lock();
         let export = open.by_backup.get_mut(&id).filter(|export| export.attempt == attempt);
         let export = export.ok_or("its export is no longer open")?;
@@ -135,8 +135,8 @@ async fn pause_for_export(
     holder: u64,
     timeout: Duration,
 ) -> Result<ExportResponse, GroupRequestError> {
-    let term = leader.leader_term().ok_or(GroupRequestError::NotLeader(None))?;
-    let barrier = read_index(leader, replicas).await?;
+    let term = leader.term_if_leader().ok_or(GroupRequestError::NotLeader(None))?;
+    let barrier = confirm_read_index(leader, replicas).await?;
     let Some(index) = leader.apply_gate.pause_for_export(holder, barrier, timeout) else {
         return Ok(ExportResponse::Interrupted);
     };
@@ -154,10 +154,10 @@ async fn open_export(
     if leader.id != paused.replica {
         return Ok(ExportResponse::Interrupted);
     }
-    if leader.exports.open_attempt(id) == Some(attempt) {
+    if leader.exports.attempt_of_open_export(id) == Some(attempt) {
         return Ok(ExportResponse::Done);
     }
-    read_index(leader, replicas).await?;
+    confirm_read_index(leader, replicas).await?;
     if !leader.drop_unheld_exports().await?.contains(&id) {
         return Ok(ExportResponse::Failed("the backup does not hold it".to_owned()));
     }
@@ -169,8 +169,9 @@ async fn open_export(
     };
     // Checked last, so that it covers the view and the confirmation above. A pause that has expired does no harm as
     // long as no entry has passed it.
-    let is_intact = leader.leader_term() == Some(paused.term) && !leader.apply_gate.has_passed(paused.index);
-    if !is_intact || !leader.exports.insert(id, attempt, frames) {
+    let is_intact =
+        leader.term_if_leader() == Some(paused.term) && !leader.apply_gate.has_allowed_entry_after(paused.index);
+    if !is_intact || !leader.exports.insert_if_newer_attempt(id, attempt, frames) {
         return Ok(ExportResponse::Interrupted);
     }
     tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| watch_backup_hold(leader, id, attempt));
@@ -181,7 +182,7 @@ async fn open_export(
 async fn watch_backup_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
     loop {
         tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
-        let replica = replica.upgrade().filter(|replica| replica.exports.open_attempt(id) == Some(attempt));
+        let replica = replica.upgrade().filter(|replica| replica.exports.attempt_of_open_export(id) == Some(attempt));
         let Some(replica) = replica else { return };
         if replica.drop_unheld_exports().await.is_err() {
             replica.exports.0.lock().by_backup.remove(&id);
@@ -208,7 +209,7 @@ impl Replica {
     pub(super) async fn serve_export_frame(&self, query: &Query) -> QueryResponse {
         let Query::Export(request) = query else { return QueryResponse::Invalid };
         let ExportStep::Frame { number, .. } = request.step else { return QueryResponse::Invalid };
-        let response = match self.exports.frame_read(request.id, request.attempt, number) {
+        let response = match self.exports.get_or_start_frame_read(request.id, request.attempt, number) {
             Ok(read) => tokio::time::timeout(FRAME_POLL_TIMEOUT, read).await.unwrap_or(ExportResponse::Pending),
             Err(cause) => ExportResponse::Failed(cause.to_owned()),
         };

@@ -44,7 +44,7 @@ async fn replace_leader(process: &RaftTestProcess, old: ReplicaId) {
     let leader = process.replicas.registry.find_replica(GROUP, old).unwrap();
     leader.transfer_leadership(|_| true).await;
     process
-        .wait_until("a new leader", |process| leader.leader_term().is_none() && process.leader() != Some(old.0))
+        .wait_until("a new leader", |process| leader.term_if_leader().is_none() && process.leader() != Some(old.0))
         .await;
 }
 
@@ -80,7 +80,13 @@ async fn an_export_has_the_state_at_its_pause_and_outlives_its_leader() {
     for number in [0, 3] {
         assert!(matches!(fetch_frame(&process, paused_at, number).await, ExportResponse::Failed(_)));
     }
-    process.replicas.registry.find_replica(GROUP, paused_at.replica).unwrap().stop(|_| true).await;
+    process
+        .replicas
+        .registry
+        .find_replica(GROUP, paused_at.replica)
+        .unwrap()
+        .hand_off_leadership_and_stop(|_| true)
+        .await;
     assert!(matches!(fetch_frame(&process, paused_at, 2).await, ExportResponse::Failed(_)));
     process.remove_disk(paused_at.replica.0).await;
     process.replicas.shutdown().await;
@@ -117,6 +123,6 @@ async fn a_leader_whose_export_hits_damaged_metadata_hands_over() {
     assert!(
         matches!(fetch_frame(&process, paused_at, 0).await, ExportResponse::Failed(cause) if cause.contains("Corruption"))
     );
-    process.wait_until("the handover", |_| leader.leader_term() != Some(paused_at.term)).await;
+    process.wait_until("the handover", |_| leader.term_if_leader() != Some(paused_at.term)).await;
     process.replicas.shutdown().await;
 }

@@ -64,7 +64,7 @@ impl HeartbeatState {
 
     /// Resets this leader's idle count after a request. Returns whether the group was quiescent (sending no
     /// heartbeats).
-    pub(crate) fn record_activity(&self) -> bool {
+    pub(crate) fn reset_idle_count(&self) -> bool {
         self.idle_intervals.swap(0, Relaxed) == IDLE_INTERVALS_TO_QUIESCE
     }
 
@@ -80,9 +80,9 @@ impl Replica {
     /// Confirms leadership with a majority if the group was quiescent. Call it before a proposal, because openraft
     /// rejects entries unless a majority has responded recently.
     pub(crate) async fn wake_from_quiescence(&self) {
-        if self.heartbeat.record_activity() {
+        if self.heartbeat.reset_idle_count() {
             // If the round fails, the proposal fails too and reports the cause.
-            let _ = self.read_rounds.read_index().await;
+            let _ = self.read_rounds.confirm_read_index().await;
         }
     }
 }
@@ -136,7 +136,7 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
 /// Does one heartbeat interval's work for a replica: sends a leader's heartbeat, and turns election ticks on or off.
 /// Returns the number of members if the replica leads a quiescent group, otherwise 0.
 fn tick_replica(replica: &Replica, registry: &ReplicaRegistry) -> usize {
-    // Unlike `Replica::leader_term`, also true of a leader that is still committing its own removal.
+    // Unlike `Replica::term_if_leader`, also true of a leader that is still committing its own removal.
     let (is_leader, leader) =
         replica.with_metrics(|metrics| (metrics.state == ServerState::Leader, metrics.current_leader));
     let heartbeat = &replica.heartbeat;
@@ -163,7 +163,7 @@ fn tick_replica(replica: &Replica, registry: &ReplicaRegistry) -> usize {
 /// Returns the members of the leader's group, if each runs in this process, has the leader's vote and has applied the
 /// leader's whole log. `local_replicas` lists the group's local replicas.
 fn idle_local_members(leader: &Replica, local_replicas: &[Arc<Replica>]) -> Option<Vec<Arc<Replica>>> {
-    let vote = leader.log.read_state().elected_vote(leader.id)?;
+    let vote = leader.log.state_for_reads().elected_vote(leader.id)?;
     let next = leader.with_metrics(|metrics| metrics.last_log_index)? + 1;
     let is_up_to_date = |member: &&Arc<Replica>| {
         !member.is_stopped() && member.log.vote() == Some(vote) && *member.next_apply_index.borrow() == next

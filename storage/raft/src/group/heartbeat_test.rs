@@ -38,7 +38,7 @@ async fn quiescent_group() -> (RaftTestProcess, u64) {
     let term = leader.status().term;
     let silence = Duration::from_millis(3 * test_settings().election_max_ms);
     process.wait_until("silence", |_| last_quorum_ack(&leader).is_some_and(|at| at.elapsed() > silence)).await;
-    assert_eq!(leader.leader_term(), Some(term));
+    assert_eq!(leader.term_if_leader(), Some(term));
     (process, term)
 }
 
@@ -49,12 +49,12 @@ async fn a_quiescent_group_serves_reads_and_accepts_a_command_at_the_first_attem
     let envelope = envelope(1, 0);
     let encoded = codec::encode_envelope(&envelope).unwrap();
     leader(&process)
-        .propose(envelope, encoded, cairn_storage_base::types::ClusterLevel::NEWEST)
+        .propose_and_await_apply(envelope, encoded, cairn_storage_base::types::ClusterLevel::NEWEST)
         .await
         .unwrap()
         .unwrap();
     assert!(process.has_operation(1).await);
-    assert_eq!(leader(&process).leader_term(), Some(term));
+    assert_eq!(leader(&process).term_if_leader(), Some(term));
     process.replicas.shutdown().await;
 }
 
@@ -84,7 +84,7 @@ async fn a_quiescent_group_keeps_its_leader_when_it_loses_a_follower() {
     let lost = (1..=3).find(|number| Some(*number) != process.leader()).unwrap();
     process.dbs[&lost].mark_failed("it was pulled out");
     sleep(Duration::from_millis(4 * test_settings().election_max_ms)).await;
-    assert_eq!(leader(&process).leader_term(), Some(term));
+    assert_eq!(leader(&process).term_if_leader(), Some(term));
     process.submit_operation(1).await;
     process.replicas.shutdown().await;
 }
@@ -137,7 +137,7 @@ async fn a_group_with_a_member_elsewhere_keeps_its_heartbeats() {
     let ack_times = Mutex::new(BTreeSet::new());
     let is_confirmed_often = |_: &RaftTestProcess| {
         let mut ack_times = ack_times.lock();
-        ack_times.extend(replicas.iter().filter_map(|replica| replica.leader_term().zip(last_quorum_ack(replica))));
+        ack_times.extend(replicas.iter().filter_map(|replica| replica.term_if_leader().zip(last_quorum_ack(replica))));
         ack_times.last().is_some_and(|last| ack_times.iter().filter(|one| one.0 == last.0).count() >= 10)
     };
     processes[0].wait_until("ten acknowledgements in one term", is_confirmed_often).await;

@@ -39,7 +39,7 @@ impl LagTracker {
                         let key = (replica.group, *voter);
                         let matched = matched.as_ref().map_or(0, |id| id.index());
                         sampled.extend(
-                            update_lag(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)),
+                            next_voter_lag(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)),
                         );
                     }
                 }
@@ -52,7 +52,8 @@ impl LagTracker {
 impl LocalReplicas {
     /// Whether a replica is catching up by a snapshot of `group` from this process. Another leader would start over.
     pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
-        local_leader(&self.registry.group_replicas(group)).is_some_and(|leader| leader.log.holds().has_receiver())
+        local_leader(&self.registry.group_replicas(group))
+            .is_some_and(|leader| leader.log.holds().has_catching_up_receiver())
     }
 
     /// Returns the voters that lag in the groups which this process leads.
@@ -73,7 +74,7 @@ impl LocalReplicas {
 }
 
 /// Returns a voter's lag after a sample, or `None` if the voter has all committed entries.
-fn update_lag(last: Option<VoterLag>, matched: u64, committed: u64, now: Instant) -> Option<VoterLag> {
+fn next_voter_lag(last: Option<VoterLag>, matched: u64, committed: u64, now: Instant) -> Option<VoterLag> {
     let missing_entries = committed.checked_sub(matched).filter(|missing_entries| *missing_entries > 0)?;
     let Some(last @ VoterLag { target: (index, recorded_at), .. }) = last else {
         return Some(VoterLag { target: (committed, now), late_since: None, missing_entries });
@@ -93,7 +94,7 @@ mod tests {
         let start = Instant::now();
         let mut lag = None;
         let sample = |(matched, second): (&u64, u64)| {
-            lag = update_lag(lag, *matched, 10 * (second + 1), start + Duration::from_secs(second));
+            lag = next_voter_lag(lag, *matched, 10 * (second + 1), start + Duration::from_secs(second));
             lag.is_some_and(|lag| lag.late_since.is_some())
         };
         matched.iter().zip(0..).map(sample).collect()

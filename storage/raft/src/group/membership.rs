@@ -34,7 +34,7 @@ impl MembershipChange {
             .await
             .map_err(|_| GroupRequestError::Unavailable)?;
         match self {
-            Self::AddLearner(replica, disk) => add_learner(leader, replica, disk, timeout).await,
+            Self::AddLearner(replica, disk) => add_learner_and_await_catch_up(leader, replica, disk, timeout).await,
             Self::SetVoters(voters) => set_voters(leader, voters, timeout).await,
         }
     }
@@ -92,7 +92,7 @@ impl LocalReplicas {
     pub fn committed_voters(&self) -> Vec<CommittedVoters> {
         let mut groups = Vec::new();
         for replica in self.registry.all_replicas() {
-            let Some(term) = replica.leader_term() else { continue };
+            let Some(term) = replica.term_if_leader() else { continue };
             let membership = replica.with_metrics(|metrics| metrics.committed_membership_config.clone());
             let votes_in_all = |id: &ReplicaId| membership.get_joint_config().iter().all(|half| half.contains(id));
             let replicas = membership.voter_ids().filter(votes_in_all).collect();
@@ -110,7 +110,7 @@ impl LocalReplicas {
     }
 }
 
-async fn add_learner(
+async fn add_learner_and_await_catch_up(
     replica: &Replica,
     learner: ReplicaId,
     disk: DiskId,
@@ -127,7 +127,7 @@ async fn add_learner(
         // openraft accepts a learner that lags slightly, even one that has never responded. Once it votes, a group
         // of one would block on it, so wait until it has the whole current log.
         let target = replica.with_metrics(|metrics| metrics.last_log_index);
-        while replica.leader_term().is_some() {
+        while replica.term_if_leader().is_some() {
             let matched = replica.with_metrics(|metrics| {
                 metrics.replication.as_ref().and_then(|all| all.get(&learner).copied().flatten())
             });
@@ -162,7 +162,7 @@ async fn set_voters(
     let membership = replica.membership();
     let unneeded: BTreeSet<ReplicaId> =
         membership.nodes().map(|(replica, _)| *replica).filter(|replica| !ids.contains(replica)).collect();
-    if unneeded.is_empty() || replica.leader_term().is_none() {
+    if unneeded.is_empty() || replica.term_if_leader().is_none() {
         return Ok(());
     }
     let change = ChangeMembers::RemoveNodes(unneeded);

@@ -350,6 +350,6 @@ mod tests {
         let Ok(RaftReply::SnapshotProgress(progress)) = RaftReply::decode(&[2, 15, 5, 1, 7]) else {
             panic!("another reply")
         };
-        assert_eq!([4, 5, 6, 7].map(|offset| progress.contains(offset)), [true, false, false, true]);
+        assert_eq!([4, 5, 6, 7].map(|offset| progress.has_frame_at(offset)), [true, false, false, true]);
     }
 }

@@ -80,7 +80,7 @@ pub(crate) struct ReplicaConnectionFactory {
 }
 
 impl ReplicaConnectionFactory {
-    fn connect(&self, target: ReplicaId, disk: DiskId, is_append_stream: bool) -> ReplicaConnection {
+    fn new_connection(&self, target: ReplicaId, disk: DiskId, is_append_stream: bool) -> ReplicaConnection {
         ReplicaConnection {
             registry: self.registry.clone(),
             leases: self.leases.clone(),
@@ -100,11 +100,11 @@ impl RaftNetworkFactory<RaftTypes> for ReplicaConnectionFactory {
     type Network = ReplicaConnection;
 
     async fn new_client(&mut self, target: ReplicaId, disk: &DiskId) -> ReplicaConnection {
-        self.connect(target, *disk, true)
+        self.new_connection(target, *disk, true)
     }
 
     async fn new_heartbeat_client(&mut self, target: ReplicaId, disk: &DiskId) -> ReplicaConnection {
-        self.connect(target, *disk, false)
+        self.new_connection(target, *disk, false)
     }
 }
 
@@ -213,7 +213,7 @@ impl FollowerLink for ReplicaConnection {
     }
 
     fn round_trip(&self) -> Option<Duration> {
-        self.round_trips.to_follower(self.target, Instant::now())
+        self.round_trips.round_trip_to_follower(self.target, Instant::now())
     }
 
     fn wait_for_entry_after(&self, sent: Option<LogId>) -> BoxFuture<'_, ()> {
@@ -226,20 +226,21 @@ impl FollowerLink for ReplicaConnection {
 
 impl SnapshotPeer for ReplicaConnection {
     fn call(&self, body: RaftMessageBody) -> BoxFuture<'_, Result<RaftReply, SnapshotSendError>> {
-        fn aborted(reason: impl ToString) -> SnapshotSendError {
+        fn aborted_error(reason: impl ToString) -> SnapshotSendError {
             SnapshotSendError::Aborted(reason.to_string())
         }
         Box::pin(async move {
-            match self.route().map_err(aborted)? {
+            match self.route().map_err(aborted_error)? {
                 ReplicaRoute::Local(replica) => {
                     let reply = tokio::time::timeout(SNAPSHOT_FRAME_TIMEOUT, replica.receive_snapshot(body)).await;
-                    reply.map_err(|elapsed| SnapshotSendError::Interrupted(elapsed.to_string()))?.map_err(aborted)
+                    reply.map_err(|elapsed| SnapshotSendError::Interrupted(elapsed.to_string()))?.map_err(aborted_error)
                 }
                 ReplicaRoute::Remote(transport, to) => {
-                    let message = RaftMessage { to, body }.encode().map_err(aborted)?;
+                    let message = RaftMessage { to, body }.encode().map_err(aborted_error)?;
                     let reply =
                         transport.send(Some(self.from_disk), self.target_disk, message, SNAPSHOT_FRAME_TIMEOUT).await;
-                    RaftReply::decode(&reply.map_err(|error| SnapshotSendError::Interrupted(error.0))?).map_err(aborted)
+                    RaftReply::decode(&reply.map_err(|error| SnapshotSendError::Interrupted(error.0))?)
+                        .map_err(aborted_error)
                 }
             }
         })
@@ -312,7 +313,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes>, RaftRpcError> {
         // Give up the leases here, because openraft also starts transfers on its own.
-        self.leases.relinquish().await;
+        self.leases.relinquish_and_await_expiry().await;
         match self.route()? {
             ReplicaRoute::Local(replica) => {
                 Ok(replica.raft.handle_transfer_leader(request).await.map_err(unreachable_error)?)
@@ -375,7 +376,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
                 Err(StorageError::read_snapshot(Some(meta.signature()), BoxedErrorSource::from_error(&error)).into())
             }
             Err(error) => {
-                if transfer.has_begun() {
+                if transfer.is_first_frame_acknowledged() {
                     tracing::warn!(%group, %replica, sent_bytes, %error, "failed to send a Raft snapshot; will start over");
                 }
                 Err(unreachable_error(error).into())

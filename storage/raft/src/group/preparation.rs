@@ -58,7 +58,7 @@ impl ReplicaOpener {
             self.write_replica_record().map_err(|error| failed_error(&error))?;
         }
         // Cached from here on, so that a repair can restore the record.
-        self.db.recovery_floor(group, replica).map_err(|error| failed_error(&error))?;
+        self.db.load_recovery_floor(group, replica).map_err(|error| failed_error(&error))?;
         let machine = StateMachineAdapter::open(self.db.clone(), store.clone()).map_err(store_error)?;
         Ok((log, machine, store))
     }

@@ -26,10 +26,10 @@ use crate::settings::RaftSettings;
 use crate::state_machine::Raft;
 
 /// Returns the read index of `leader`, which also confirms that it led at some time during this call.
-pub(super) async fn read_index(leader: &Replica, replicas: &[Arc<Replica>]) -> Result<u64, GroupRequestError> {
+pub(super) async fn confirm_read_index(leader: &Replica, replicas: &[Arc<Replica>]) -> Result<u64, GroupRequestError> {
     match local_read_index(leader, replicas) {
         Some(index) => Ok(index),
-        None => leader.read_rounds.read_index().await,
+        None => leader.read_rounds.confirm_read_index().await,
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn established_leadership(
     raft: &Raft,
     log: &RaftLogStore,
 ) -> Option<(Vote, u64, Arc<StoredMembership>)> {
-    let log_state = log.read_state();
+    let log_state = log.state_for_reads();
     let vote = log_state.elected_vote(id)?;
     let committed = log_state.committed.filter(|id| *id.committed_leader_id() == vote.leader_id)?;
     let membership = raft.server_metrics().borrow_watched().membership_config.clone();
@@ -86,7 +86,7 @@ pub(crate) async fn serve_leased_object(
     leader: &Replica,
     query: ObjectQuery,
 ) -> Result<QueryResponse, GroupRequestError> {
-    leader.wait_until_applied(leader.read_rounds.read_index().await?).await?;
+    leader.wait_until_applied(leader.read_rounds.confirm_read_index().await?).await?;
     // Grant no lease in a bucket with event listeners, which `Command::affected_scopes` does not cover. The settings epoch,
     // compared in the final `match`, proves that none was added before the grant.
     let granted = match leader.query(Query::BucketSettings { bucket: query.bucket }).await? {
@@ -98,7 +98,7 @@ pub(crate) async fn serve_leased_object(
         _ => None,
     };
     // The grant may be of a later term than the read index, with other leaders' entries in between.
-    if let Some(committed) = granted.and(leader.log.read_state().committed) {
+    if let Some(committed) = granted.and(leader.log.state_for_reads().committed) {
         leader.wait_until_applied(committed.index()).await?;
     }
     Ok(match (leader.query(query.into()).await?, granted) {
@@ -133,11 +133,11 @@ impl ReadIndexRounds {
 
     /// Returns the read index: immediately under a lease, otherwise once a majority confirms the leader after this
     /// call.
-    pub(crate) async fn read_index(&self) -> Result<u64, GroupRequestError> {
+    pub(crate) async fn confirm_read_index(&self) -> Result<u64, GroupRequestError> {
         let renew = || drop(self.queue.try_send(oneshot::channel().0));
         // Check the lease first: every command acknowledged by then is at or before the committed index read next.
         if self.log.leases().has_leader_lease(renew)
-            && let Some(committed) = self.log.read_state().committed
+            && let Some(committed) = self.log.state_for_reads().committed
         {
             self.lease_reads.increment(1);
             return Ok(committed.index());
@@ -162,14 +162,14 @@ async fn run_read_rounds(
     let mut waiters = Vec::new();
     while queue.recv_many(&mut waiters, usize::MAX).await > 0 {
         rounds.increment(1);
-        let round = log.leases().begin_round();
+        let round = log.leases().capture_round_start();
         let result = match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => Err(forward.into()),
             Err(_) => Err(GroupRequestError::Unavailable),
         };
         if takes_leases && result.is_ok() && may_hold_lease(id, &raft, &log) {
-            log.leases().confirm_round(round);
+            log.leases().renew_lease_from_round(round);
         }
         for waiter in waiters.drain(..) {
             // The caller may have stopped waiting.

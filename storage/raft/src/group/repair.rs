@@ -80,7 +80,7 @@ pub(crate) enum MetadataRepairReply {
 }
 
 /// A metadata repair for which the other replicas have paused applying entries. Stop the damaged disk's replicas, then
-/// call [`PreparedMetadataRepair::fetch_patch`].
+/// call [`PreparedMetadataRepair::fetch_patch_and_resume_peers`].
 pub struct PreparedMetadataRepair {
     registry: Arc<ReplicaRegistry>,
     db: Arc<DiskDb>,
@@ -98,7 +98,7 @@ impl LocalReplicas {
     ///
     /// # Errors
     /// Returns the reason if stopping the disk now would repair nothing. No replica stays paused in that case.
-    pub async fn prepare_repair(
+    pub async fn pause_peers_for_repair(
         &self,
         db: &Arc<DiskDb>,
         holes: Vec<UnreadableRange>,
@@ -183,7 +183,7 @@ impl PreparedMetadataRepair {
 
     /// Fetches the records of the unreadable key ranges from the paused peers, and resumes those peers. The disk's
     /// replicas must have stopped.
-    pub async fn fetch_patch(self) -> RepairPatch {
+    pub async fn fetch_patch_and_resume_peers(self) -> RepairPatch {
         let sequence = self.db.database().latest_sequence_number();
         let mut families: BTreeSet<_> = self.holes.iter().map(|hole| hole.family).collect();
         let mut records = Vec::new();
@@ -277,11 +277,11 @@ async fn rebuild_raft_records(cluster: ClusterId, replica: &Replica) -> io::Resu
             keys::REPLICA_RECORD,
             codec::encode_replica(&ReplicaRecord { cluster, group, replica: replica.id, retired: false })?,
         ),
-        (keys::COMMITTED, codec::encode_log_id(log.read_state().committed.as_ref())?),
+        (keys::COMMITTED, codec::encode_log_id(log.state_for_reads().committed.as_ref())?),
         (keys::PURGED, codec::encode_log_id(bounds.last_purged_log_id.as_ref())?),
         (keys::LAST_LOG_ID, codec::encode_log_id(bounds.last_log_id.as_ref())?),
     ];
-    if let Some(floor) = replica.db.recovery_floor(group, replica.id)? {
+    if let Some(floor) = replica.db.load_recovery_floor(group, replica.id)? {
         records.push((keys::RECOVERY_FLOOR, codec::encode_log_id(Some(&floor))?));
     }
     if let Some(vote) = log.vote() {

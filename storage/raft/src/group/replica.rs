@@ -98,8 +98,8 @@ impl Replica {
 
     /// Returns the term in which this replica leads, if it was elected since it was started and knows of no later
     /// leader. This is only a hint: certainty requires a majority.
-    pub(crate) fn leader_term(&self) -> Option<u64> {
-        let vote = self.log.read_state().elected_vote(self.id).filter(|_| !self.is_stopped())?;
+    pub(crate) fn term_if_leader(&self) -> Option<u64> {
+        let vote = self.log.state_for_reads().elected_vote(self.id).filter(|_| !self.is_stopped())?;
         // A leader that was removed from its group keeps its vote, but no longer leads.
         let is_voter = self.membership().get_joint_config().iter().any(|voters| voters.contains(&self.id));
         is_voter.then_some(vote.leader_id.term)
@@ -153,7 +153,7 @@ impl Replica {
     }
 
     /// Commits and applies a command, if the disks have space for the data that it adds.
-    pub(crate) async fn propose(
+    pub(crate) async fn propose_and_await_apply(
         &self,
         envelope: CommandEnvelope,
         encoded: Bytes,
@@ -168,7 +168,7 @@ impl Replica {
             }
         }
         self.wake_from_quiescence().await;
-        match self.proposer.propose(envelope, encoded).await {
+        match self.proposer.propose_and_await_apply(envelope, encoded).await {
             // Report this as a refusal, because a process at cluster level 1 could not decode the rejection.
             Ok(Err(rejection @ Rejection::Damaged)) => Err(GroupRequestError::Refused(rejection.to_string())),
             result => result,
@@ -231,18 +231,18 @@ impl Replica {
             let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && is_eligible(*voter));
             voters.max_by_key(|voter| matched.get(voter).copied().flatten())
         });
-        let Some((successor, term)) = successor.zip(self.leader_term()).filter(|_| !self.db.writer().has_failed())
+        let Some((successor, term)) = successor.zip(self.term_if_leader()).filter(|_| !self.db.writer().has_failed())
         else {
             return;
         };
         // End quiescence, so that the followers notice if this replica hangs instead.
-        self.heartbeat.record_activity();
+        self.heartbeat.reset_idle_count();
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
             let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
             others.sort_by_key(|voter| *voter != successor);
             tokio::spawn(retry_leadership_transfer(self.raft.clone(), term, others));
             let mut polls = 0;
-            while self.leader_term().is_some() && polls < 50 {
+            while self.term_if_leader().is_some() && polls < 50 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 polls += 1;
             }
@@ -251,7 +251,7 @@ impl Replica {
 
     /// Stops the replica and fails pending requests. A leader first transfers leadership to a voter that `is_staying`
     /// accepts.
-    pub(crate) async fn stop(&self, is_staying: impl Fn(ReplicaId) -> bool) {
+    pub(crate) async fn hand_off_leadership_and_stop(&self, is_staying: impl Fn(ReplicaId) -> bool) {
         self.apply_gate.resume(None);
         self.transfer_leadership(is_staying).await;
         self.stopped.store(true, Ordering::Release);

@@ -171,8 +171,10 @@ impl ReplicaRegistry {
         let stopping: Vec<_> = self.all_replicas().into_iter().filter(|replica| filter(replica)).collect();
         self.retain_for_reads(&stopping);
         let is_stopping = |group, id| stopping.iter().any(|replica| (replica.group, replica.id) == (group, id));
-        futures::future::join_all(stopping.iter().map(|replica| replica.stop(|id| !is_stopping(replica.group, id))))
-            .await;
+        futures::future::join_all(
+            stopping.iter().map(|replica| replica.hand_off_leadership_and_stop(|id| !is_stopping(replica.group, id))),
+        )
+        .await;
         for group in self.groups.write().values_mut() {
             let remains = |replica: &&Arc<Replica>| !stopping.iter().any(|stopped| Arc::ptr_eq(stopped, replica));
             group.replicas = group.replicas.iter().filter(remains).cloned().collect();
@@ -206,8 +208,8 @@ impl LocalReplicas {
             lags: Mutex::default(),
             stalls: Mutex::default(),
             snapshot_budget: super::snapshot::send::snapshot_frame_budget(),
-            outgoing_budget: PipelinedAppendBudget::outgoing(),
-            incoming_budget: PipelinedAppendBudget::incoming(),
+            outgoing_budget: PipelinedAppendBudget::for_outgoing(),
+            incoming_budget: PipelinedAppendBudget::for_incoming(),
             repair_lock: Arc::default(),
         });
         *registry.background_tasks.lock() = vec![
@@ -359,7 +361,7 @@ impl LocalReplicas {
 
     /// Stops the replicas of a disk that is lost or being removed. Its database closes when the last reference is
     /// dropped.
-    pub async fn remove_disk(&self, disk: DiskId) {
+    pub async fn stop_disk_replicas_and_close(&self, disk: DiskId) {
         let tasks = self.registry.disks.lock().remove(&disk);
         self.registry.stopped.lock().retain(|_, stopped| stopped.disk != disk);
         self.registry.stop_replicas(|replica| replica.db.disk() == disk).await;
@@ -382,7 +384,8 @@ impl LocalReplicas {
 
     /// Like [`Self::transfer_leadership`], to the most up-to-date of `voters`.
     pub async fn transfer_leadership_to_any(&self, group: GroupId, voters: Vec<ReplicaId>) {
-        if let Some(leader) = self.registry.group_replicas(group).iter().find(|replica| replica.leader_term().is_some())
+        if let Some(leader) =
+            self.registry.group_replicas(group).iter().find(|replica| replica.term_if_leader().is_some())
         {
             // Skip a voter whose disk is nearly full: it would immediately transfer leadership again.
             let membership = leader.membership();
@@ -397,7 +400,7 @@ impl LocalReplicas {
 
     /// Permanently removes a stopped replica's log and state from a disk, and retires its id. The replica must no
     /// longer be a member of its group.
-    pub async fn retire_replica(
+    pub async fn erase_and_retire_replica(
         &self,
         db: Arc<DiskDb>,
         group: GroupId,
@@ -451,7 +454,7 @@ impl LocalReplicas {
     }
 
     /// Sets the members to contact for a group that has no replica here. They come from the cluster map.
-    pub fn set_members(&self, group: GroupId, members: Vec<(ReplicaId, DiskId)>) {
+    pub fn set_members_to_contact(&self, group: GroupId, members: Vec<(ReplicaId, DiskId)>) {
         self.registry.groups.write().entry(group).or_default().members = members.into();
     }
 
@@ -500,7 +503,7 @@ impl LocalReplicas {
         let (term, replica, disk) = newest?;
         // Check a local leader directly: it may have stopped, or not been re-elected since the restart.
         let is_local_leader =
-            replicas.iter().any(|candidate| candidate.id == replica && candidate.leader_term().is_some());
+            replicas.iter().any(|candidate| candidate.id == replica && candidate.term_if_leader().is_some());
         (is_local_leader || !self.registry.has_disk(disk)).then_some((term, replica, disk))
     }
 

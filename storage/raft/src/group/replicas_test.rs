@@ -184,7 +184,7 @@ async fn a_replica_abandoned_on_a_hung_disk_catches_up_after_a_restart() {
         process.submit_operation(number).await;
     }
     let replicas = process.replicas.clone();
-    let removing = tokio::spawn(async move { replicas.remove_disk(disk(hanging)).await });
+    let removing = tokio::spawn(async move { replicas.stop_disk_replicas_and_close(disk(hanging)).await });
     process
         .wait_until("the hung replica to be abandoned", |process| process.replicas.replica_statuses().len() == 2)
         .await;
@@ -404,7 +404,7 @@ async fn a_replica_without_its_records_is_not_started() {
     let error = start_error(&other_cluster, &db, 5, ReplicaOrigin::Existing).await;
     assert!(matches!(error, ReplicaStartError::Refused { .. }), "{error}");
     // A retired id is never used again, nor a smaller one; a greater one starts from nothing.
-    process.replicas.retire_replica(db.clone(), GROUP, ReplicaId(5)).await.unwrap();
+    process.replicas.erase_and_retire_replica(db.clone(), GROUP, ReplicaId(5)).await.unwrap();
     for (replica, origin) in [(5, ReplicaOrigin::Existing), (5, ReplicaOrigin::New), (4, ReplicaOrigin::New)] {
         start_error(&process.replicas, &db, replica, origin).await;
     }

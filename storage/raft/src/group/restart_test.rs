@@ -80,7 +80,7 @@ async fn a_replica_that_restarts_on_an_open_database_waits_for_its_key_leases() 
     let stopped = Instant::now();
     process.replicas.start_replica(process.dbs[&1].clone(), GROUP, id, ReplicaOrigin::Existing).await.unwrap();
     process.replicas.elect_local_groups().await;
-    process.replicas.registry.group_replicas(GROUP)[0].log.leases().relinquish().await;
+    process.replicas.registry.group_replicas(GROUP)[0].log.leases().relinquish_and_await_expiry().await;
     assert!(stopped.elapsed() >= KEY_LEASE_DURATION * MAX_CLOCK_DRIFT);
     process.replicas.shutdown().await;
 }

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::export;
 use super::membership::{MEMBERSHIP_CHANGE_TIMEOUT, MembershipChange};
 use super::message::{RaftMessage, RaftMessageBody, RaftReply, ReplicaAddress};
-use super::read::{read_index, serve_leased_object};
+use super::read::{confirm_read_index, serve_leased_object};
 use super::replica::Replica;
 use super::replicas::{LocalReplicas, MembershipChangeError, ReplicaRegistry};
 use crate::consensus::{LogId, codec};
@@ -45,7 +45,7 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the local leader. If several replicas claim to lead, returns the one with the latest term.
 pub(super) fn local_leader(replicas: &[Arc<Replica>]) -> Option<Arc<Replica>> {
-    let leaders = replicas.iter().filter_map(|replica| Some((replica.leader_term()?, replica)));
+    let leaders = replicas.iter().filter_map(|replica| Some((replica.term_if_leader()?, replica)));
     leaders.max_by_key(|(term, _)| *term).map(|(_, replica)| replica.clone())
 }
 
@@ -85,13 +85,14 @@ impl<'a> RetryState<'a> {
         }
         let hint =
             self.leader_hint.take().or_else(|| latest_known_leader(replicas).map(|(_, replica, disk)| (replica, disk)));
-        let (replica, disk) = hint.filter(|(_, disk)| !self.registry.has_disk(*disk)).or_else(|| self.next_member())?;
+        let (replica, disk) =
+            hint.filter(|(_, disk)| !self.registry.has_disk(*disk)).or_else(|| self.least_recently_tried_remote())?;
         self.tried.push(replica);
         Some(RequestDestination::Remote(replica, disk))
     }
 
     /// Returns the first untried remote member, or else the least recently tried one.
-    fn next_member(&self) -> Option<(ReplicaId, DiskId)> {
+    fn least_recently_tried_remote(&self) -> Option<(ReplicaId, DiskId)> {
         let members = self.registry.known_members(self.group);
         let remote_members = members.iter().filter(|(_, disk)| !self.registry.has_disk(*disk));
         remote_members.min_by_key(|(member, _)| self.tried.iter().rposition(|tried| tried == member)).copied()
@@ -119,7 +120,7 @@ impl<'a> RetryState<'a> {
 
     /// Queries a remote replica, and gives up when a different replica is reported as leader, because a paused or
     /// partitioned replica never responds.
-    async fn query_remote(
+    async fn query_remote_until_new_leader(
         &self,
         replica: ReplicaId,
         disk: DiskId,
@@ -189,7 +190,8 @@ impl LocalReplicas {
                         Some(envelope) => envelope,
                         None => codec::decode_envelope(&encoded).map_err(refused)?,
                     };
-                    let proposed = leader.propose(envelope, encoded.clone(), self.registry.cluster_level());
+                    let proposed =
+                        leader.propose_and_await_apply(envelope, encoded.clone(), self.registry.cluster_level());
                     match retry.wait_for_leader_response(&leader, proposed).await {
                         Ok(result) => return Ok(result),
                         Err(failure) => failure,
@@ -236,7 +238,7 @@ impl LocalReplicas {
                     }
                 }
                 Some(RequestDestination::Remote(replica, disk)) => {
-                    match Box::pin(retry.query_remote(replica, disk, query.clone())).await {
+                    match Box::pin(retry.query_remote_until_new_leader(replica, disk, query.clone())).await {
                         Ok(RaftReply::Query(response)) => return Ok(*response),
                         Ok(reply) => reply_to_failure(reply),
                         Err(failure) => failure,
@@ -472,7 +474,7 @@ async fn query_local_leader(
     if let Query::Export(request) = query {
         return Box::pin(export::serve_export_step(leader, replicas, *request)).await.map(QueryResponse::Export);
     }
-    leader.wait_until_applied(read_index(leader, replicas).await?).await?;
+    leader.wait_until_applied(confirm_read_index(leader, replicas).await?).await?;
     leader.query(query).await
 }
 
@@ -509,9 +511,9 @@ async fn serve_leader_request(
         RaftMessageBody::Command(encoded) => {
             let encoded = Bytes::from(encoded.into_vec());
             match codec::decode_envelope(&encoded) {
-                Ok(envelope) => {
-                    with_remote_timeout(leader.propose(envelope, encoded, level)).await.map(RaftReply::Command)
-                }
+                Ok(envelope) => with_remote_timeout(leader.propose_and_await_apply(envelope, encoded, level))
+                    .await
+                    .map(RaftReply::Command),
                 Err(error) => Err(GroupRequestError::Refused(error.to_string())),
             }
         }

@@ -33,7 +33,7 @@ impl TestProcesses {
             processes.push(process);
         }
         let gateway = process();
-        gateway.replicas.set_members(GROUP, members(&[1, 2, 3]).into_iter().collect());
+        gateway.replicas.set_members_to_contact(GROUP, members(&[1, 2, 3]).into_iter().collect());
         processes[0].replicas.initialize_group(GROUP, members(&[1, 2, 3])).await.unwrap();
         Self { transport: test_network, processes, gateway }
     }
@@ -106,7 +106,7 @@ async fn a_query_to_a_silent_leader_is_retried_when_another_is_elected() {
     let before = network.transport.requests.load(Relaxed);
     let depose = async {
         old.wait_until("the query", |_| network.transport.requests.load(Relaxed) > before).await;
-        old.replicas.remove_disk(disk(leader)).await;
+        old.replicas.stop_disk_replicas_and_close(disk(leader)).await;
     };
     let (is_applied, ()) =
         tokio::join!(tokio::time::timeout(Duration::from_secs(60), follower.has_operation(1)), depose);
@@ -124,7 +124,7 @@ async fn a_process_without_a_replica_leaves_a_silent_member_when_another_is_repo
     gateway.submit_operation(1).await;
     // Preferring the leader swaps the two, which puts the silent one where the second attempt would look.
     let order = [silent, leader, 6 - silent - leader];
-    gateway.replicas.set_members(GROUP, order.map(|number| (ReplicaId(number), disk(number))).into());
+    gateway.replicas.set_members_to_contact(GROUP, order.map(|number| (ReplicaId(number), disk(number))).into());
     *network.transport.hung_query_disk.lock() = Some(disk(silent));
     network.transport.requests.store(0, Relaxed);
     let report_leader = async {
@@ -274,7 +274,7 @@ async fn wait_for_key_lease(network: &TestProcesses) -> (Arc<Replica>, Instant) 
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         if let Some(leader) = newest_leader(network) {
-            drop(leader.read_rounds.read_index().await);
+            drop(leader.read_rounds.confirm_read_index().await);
             let requested_at = Instant::now();
             if let Some(lease) = leader.log.leases().grant_key_lease(BucketId(1), "key") {
                 return (leader, requested_at + lease * MAX_CLOCK_DRIFT);
@@ -289,11 +289,11 @@ async fn wait_for_key_lease(network: &TestProcesses) -> (Arc<Replica>, Instant) 
 async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
     let network = TestProcesses::form(test_settings()).await;
     let (leader, lease_expiry) = wait_for_key_lease(&network).await;
-    let term = leader.leader_term();
+    let term = leader.term_if_leader();
     leader.transfer_leadership(|_| true).await;
     network
         .gateway
-        .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.leader_term() > term))
+        .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.term_if_leader() > term))
         .await;
     assert!(Instant::now() >= lease_expiry, "a transfer");
 
@@ -330,13 +330,13 @@ async fn a_membership_change_as_leader_is_not_forwarded_to_another_leader() {
 async fn leadership_goes_to_another_voter_if_the_chosen_successor_is_gone() {
     let network = TestProcesses::form(test_settings()).await;
     let (leader, _) = wait_for_key_lease(&network).await;
-    let term = leader.leader_term();
+    let term = leader.term_if_leader();
     let gone = leader.id.0 % 3 + 1;
     network.transport.disconnect(disk(gone));
     leader.transfer_leadership(|voter| voter.0 == gone).await;
     network
         .gateway
-        .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.leader_term() > term))
+        .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.term_if_leader() > term))
         .await;
     network.shutdown().await;
 }
@@ -367,7 +367,7 @@ async fn a_read_round_grants_no_lease_when_leases_are_off() {
     let process = RaftTestProcess::with_group(&[1], RaftSettings { leases: false, ..test_settings() }).await;
     process.submit_operation(1).await;
     let leader = process.replicas.registry.group_replicas(GROUP)[0].clone();
-    leader.read_rounds.read_index().await.unwrap();
+    leader.read_rounds.confirm_read_index().await.unwrap();
     assert!(!leader.log.leases().has_leader_lease(|| ()));
     process.replicas.shutdown().await;
 }

@@ -27,7 +27,7 @@ impl StallTracker {
     /// Samples those `replicas` that lead their groups. Adding up `interval` leaves out the pauses of this process.
     pub(crate) fn sample(&mut self, replicas: &[Arc<Replica>], interval: Duration) {
         let previous = std::mem::take(&mut self.0);
-        for replica in replicas.iter().filter(|replica| replica.leader_term().is_some()) {
+        for replica in replicas.iter().filter(|replica| replica.term_if_leader().is_some()) {
             let key = (replica.group, replica.id);
             let next = *replica.next_apply_index.borrow();
             if replica.proposer.has_queued_commands()

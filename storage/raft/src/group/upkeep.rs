@@ -61,8 +61,8 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
         registry.lags.lock().sample(registry.all_replicas().iter().map(|replica| &**replica));
         registry.stalls.lock().sample(&registry.all_replicas(), interval);
         if round.is_multiple_of(ROUNDS_PER_WATERMARK) {
-            save_watermarks(&registry);
-            flush_tombstones(&registry);
+            spawn_watermark_saves(&registry);
+            spawn_tombstone_flushes(&registry);
         }
     }
 }
@@ -87,14 +87,14 @@ fn tightened_log_limits(settings: &RaftSettings) -> RaftSettings {
 async fn purge_if_too_long(replica: &Replica, settings: &RaftSettings, is_disk_short: bool) {
     let purged = replica.with_metrics(|metrics| metrics.purged.as_ref().map_or(0, |id| id.index()));
     let unrepeatable = Some(replica.unrepeatable_index.load(Ordering::Acquire)).filter(|index| *index > purged);
-    let purge_index = replica.log.purge_index(settings).max(unrepeatable);
+    let purge_index = replica.log.index_due_for_purge(settings).max(unrepeatable);
     let usage =
         LogUsage { bytes: replica.log.size_bytes(), base_limit: settings.log_held_bytes, purge_index, is_disk_short };
     let matched = |receiver: ReplicaId| {
         replica.with_metrics(|metrics| Some(metrics.replication.as_ref()?.get(&receiver)?.map_or(0, |id| id.index())))
     };
     let Some(index) = replica.log.holds().update_and_limit_purge(usage, &matched) else { return };
-    if replica.db.is_exhausted() {
+    if replica.db.is_space_exhausted() {
         // A purge is a write too, but a long log is worth a part of the ballast.
         if usage.bytes > 4 * settings.log_bytes {
             replica.db.ballast_demand.request_space();
@@ -129,18 +129,18 @@ fn log_leader_change(replica: &Replica, leaders: &mut HashMap<GroupId, (u64, Rep
     }
 }
 
-fn flush_tombstones(registry: &ReplicaRegistry) {
+fn spawn_tombstone_flushes(registry: &ReplicaRegistry) {
     for db in registry.disk_dbs() {
         // A disk that is short of space is flushed by `DiskDb::reclaim_space`, in steps that fit.
         if db.has_tombstones_to_flush() && registry.space_levels.level_of(db.disk()) == SpaceLevel::Ample {
-            drop(runtime::spawn_blocking(move || db.flush_tombstones()));
+            drop(runtime::spawn_blocking(move || db.flush_tombstone_heavy_memtables()));
         }
     }
 }
 
-fn save_watermarks(registry: &ReplicaRegistry) {
+fn spawn_watermark_saves(registry: &ReplicaRegistry) {
     for db in registry.disk_dbs().into_iter().filter(|db| db.has_unsaved_watermark()) {
         // Not awaited: it reports its own failure, and a hung disk must not delay the others.
-        drop(runtime::spawn_blocking(move || db.save_watermark()));
+        drop(runtime::spawn_blocking(move || db.save_watermark_if_advanced()));
     }
 }

@@ -93,7 +93,7 @@ impl EarlyGcLeader {
             // After a failure, and after the last manifest, the next command is small again.
             let size = std::mem::take(&mut self.batch_size);
             let started = Instant::now();
-            let has_more = collect_batch(node, hints, group, before_ms, size.0).await?;
+            let has_more = collect_due_garbage_with_hints(node, hints, group, before_ms, size.0).await?;
             if has_more {
                 self.batch_size = size.adjusted_for(started.elapsed());
             }
@@ -105,7 +105,7 @@ impl EarlyGcLeader {
 }
 
 /// Sends one command, with hints before and after it as in `collect_batch`. Returns whether more manifests are due.
-async fn collect_batch(
+async fn collect_due_garbage_with_hints(
     node: &dyn MaintenanceNode,
     hints: &GarbageHintSender,
     group: GroupId,

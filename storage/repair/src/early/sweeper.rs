@@ -90,7 +90,7 @@ pub fn run_early_sweep(
         let mut sweeper = EarlySweeper::new(node, disk, store, progress);
         loop {
             sleep(timer::until_next_tick(POLL_INTERVAL)).await;
-            sweeper.poll().await;
+            sweeper.run_sweep_step().await;
         }
     })
 }
@@ -114,7 +114,7 @@ impl EarlySweeper {
         }
     }
 
-    async fn poll(&mut self) {
+    async fn run_sweep_step(&mut self) {
         if self.node.client().level() < ClusterLevel::V6 {
             return;
         }
@@ -150,14 +150,14 @@ impl EarlySweeper {
         let started = Instant::now();
         if self.is_listing_for_request() || (self.next_listing..self.needed_until).contains(&started) {
             let pass = self.pass.take().unwrap_or_default();
-            self.pass = self.list_candidates(pass).await?;
+            self.pass = self.collect_next_candidates(pass).await?;
             self.next_listing = Instant::now() + MAX_LISTING_DELAY.min(started.elapsed() * LISTING_DELAY_FACTOR);
         }
         Ok(())
     }
 
     /// Notes the next candidates. Returns the pass unless it has ended.
-    async fn list_candidates(&mut self, mut pass: ListingPass) -> Result<Option<ListingPass>, DiskError> {
+    async fn collect_next_candidates(&mut self, mut pass: ListingPass) -> Result<Option<ListingPass>, DiskError> {
         let map = self.node.client().map();
         let started = Instant::now();
         for _ in 0..PAGES_PER_STEP {
@@ -213,7 +213,7 @@ impl EarlySweeper {
         {
             drop(self.node.client().submit(group, garbage::ExpectSweep {}).await?);
         }
-        self.store.add_candidates(ids.clone()).await?;
+        self.store.add_deletion_candidates(ids.clone()).await?;
         let round = self
             .node
             .client()
@@ -258,7 +258,7 @@ impl EarlySweeper {
         if self.batches.is_empty() {
             // This frees the memory of both sets, and any candidates that a failed step has left.
             self.candidates = HashSet::new();
-            self.store.withdraw_candidates(None).await?;
+            self.store.withdraw_deletion_candidates(None).await?;
         }
         Ok(())
     }
@@ -272,13 +272,13 @@ impl EarlySweeper {
     async fn sweep_batch(&self, batch: &mut CandidateBatch) -> Result<(), ScanStepError> {
         let ids = self.filter_by_referenced(batch.group, &batch.ids, false).await?;
         let infos = self.stat_pieces(&ids).await?;
-        let results = self.store.delete_candidates(ids.clone()).await?;
+        let results = self.store.delete_if_still_candidates(ids.clone()).await?;
         let mut deleted = Vec::new();
         for ((id, info), is_deleted) in ids.into_iter().zip(infos).zip(results) {
             let Some(info) = info.filter(|_| is_deleted) else { continue };
             deleted.push(id);
             // Without hole punching, space is freed only with the whole segment, which the chunk store counts itself.
-            self.progress.add_progress(0, if self.store.can_punch_holes() { info.len.into() } else { 0 });
+            self.progress.add_checked_and_freed(0, if self.store.can_punch_holes() { info.len.into() } else { 0 });
             self.progress.subtract_marked_bytes(info.condemned_ms.map_or(0, |_| info.len.into()));
         }
         metrics::counter!("cairn_chunks_dropped_total").increment(deleted.len() as u64);
@@ -319,7 +319,7 @@ impl EarlySweeper {
         for id in &ids {
             self.candidates.remove(id);
         }
-        self.store.withdraw_candidates(Some(ids)).await
+        self.store.withdraw_deletion_candidates(Some(ids)).await
     }
 
     /// Returns `false` for a group's error, and passes on the disk's.

@@ -38,7 +38,7 @@ impl SweeperFixture {
     /// Polls once after some rounds, and returns the remaining chunks.
     async fn chunks_after_rounds(&mut self, count: u64) -> Vec<u8> {
         self.node.cluster.garbage.lock().rounds.current += count;
-        self.sweeper.poll().await;
+        self.sweeper.run_sweep_step().await;
         (0..4).filter(|number| self.sweeper.store.stat(&chunk_id(*number)).unwrap().is_some()).collect()
     }
 }

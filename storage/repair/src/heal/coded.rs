@@ -10,10 +10,10 @@ use cairn_storage_base::layout::SEGMENT_PAGE_LEN;
 use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::shard::{shard_len, trailer_offset};
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, ErasureScheme, ShardTable, StorageForm};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces, read_chunk, run_blocking};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces, read_verified_chunk, run_blocking};
 use cairn_storage_erasure::stripe;
 
-use super::mismatch::check_stripe;
+use super::mismatch::read_and_compare_stripe;
 use super::rebuild_stripe::rebuild_from_damaged_shards;
 use super::{QueueRepairer, RepairOutcome};
 use crate::plan::{CopyState, RepairWork, plan_repair_work};
@@ -48,7 +48,7 @@ impl QueueRepairer<'_> {
         let has_shards = located.pieces_in_form(StorageForm::Shards(shards.scheme)).next().is_some();
         let mut outcome = RepairOutcome::Done;
         if has_shards || !has_copies {
-            outcome = self.complete_shards(entry, shards, len, &located, &mut data).await;
+            outcome = self.store_missing_shards(entry, shards, len, &located, &mut data).await;
             let disks: Vec<_> = shards.table.row_of(&chunk).slots.iter().map(|slot| slot.disk).collect();
             let replaces_copies = disks.iter().all(|disk| self.accepts_chunks(*disk))
                 && FailureTolerance::meets_guarantee(self.map, &disks, shards.scheme.data_shards());
@@ -70,7 +70,7 @@ impl QueueRepairer<'_> {
 
     /// Stores the shards that their slots lack. Reads the chunk into `data`, unless it is there or no slot can be
     /// written.
-    async fn complete_shards(
+    async fn store_missing_shards(
         &self,
         entry: &RepairEntry,
         shards: &ShardTable,
@@ -128,7 +128,7 @@ impl QueueRepairer<'_> {
         {
             self.node.pace().throttle(len).await;
             return self
-                .correct_shards(chunk, scheme, located)
+                .replace_mismatched_shards(chunk, scheme, located)
                 .await
                 .map_or_else(RepairOutcome::from_error, |_| RepairOutcome::Done);
         }
@@ -136,13 +136,13 @@ impl QueueRepairer<'_> {
     }
 
     /// Replaces the shards that pass their own hashes, but are not those of the chunk. Returns the chunk.
-    async fn correct_shards(
+    async fn replace_mismatched_shards(
         &self,
         chunk: ChunkId,
         scheme: ErasureScheme,
         located: &LocatedPieces,
     ) -> Result<Vec<Bytes>, DiskError> {
-        let stripe_check = check_stripe(self.node.client(), chunk, scheme, located).await?;
+        let stripe_check = read_and_compare_stripe(self.node.client(), chunk, scheme, located).await?;
         for (disk, id, shard) in stripe_check.corrections {
             tracing::warn!(%disk, shard = %id, "replacing a shard that passes its hash but does not match its chunk");
             self.store_piece(disk, id, shard).await?;
@@ -153,21 +153,21 @@ impl QueueRepairer<'_> {
     /// Reads the chunk from its undamaged pieces, or else from the good blocks of damaged ones.
     pub(super) async fn read_any_form(&self, chunk: ChunkId, located: &LocatedPieces) -> Result<Vec<Bytes>, DiskError> {
         let client = self.node.client();
-        let mut result = read_chunk(client, chunk, located).await;
+        let mut result = read_verified_chunk(client, chunk, located).await;
         if result.is_err() {
             let everywhere = self.locate_chunk(chunk, SearchScope::Everywhere).await;
             if everywhere.pieces.iter().any(|(disk, piece)| located.piece_on(*disk, piece.id).is_none()) {
-                result = read_chunk(client, chunk, &everywhere).await;
+                result = read_verified_chunk(client, chunk, &everywhere).await;
             }
         }
         let Err(mut failure) = result else { return result };
         for (form, table) in self.map.layout.tables() {
             let rebuilt = if let StorageForm::Shards(scheme) = form {
                 let holder = |(disk, index)| Some((self.node.repair_disk(disk)?, index));
-                let holders = table.row_of(&chunk).holders().filter_map(holder).collect();
+                let holders = table.row_of(&chunk).assigned_and_leaving_disks().filter_map(holder).collect();
                 match rebuild_from_damaged_shards(holders, chunk, scheme).await {
                     Err(DiskError::NotFound) if located.readable_forms().contains(&form) => {
-                        self.correct_shards(chunk, scheme, located).await
+                        self.replace_mismatched_shards(chunk, scheme, located).await
                     }
                     rebuilt => rebuilt,
                 }

@@ -91,7 +91,7 @@ async fn a_chunk_in_a_retiring_scheme_gets_the_current_form() {
     for is_coded in [true, false] {
         let fixture = CodedRepairFixture::new();
         let old = ErasureScheme::new(2, 1).unwrap();
-        fixture.node.change_map(|map| {
+        fixture.node.change_map_and_bump_epoch(|map| {
             let table =
                 cairn_storage_base::types::PlacementTable::new(vec![placement_row(&[1, 2, 3], &[], &[])]).unwrap();
             map.layout.retiring.push(ShardTable { scheme: old, table: Arc::new(table) });
@@ -112,7 +112,7 @@ async fn an_entry_waits_for_a_down_disk_without_reads_but_not_for_one_that_is_ou
     let reads = fixture.read_count();
     assert!(!fixture.run_round(chunk).await);
     assert_eq!(fixture.read_count(), reads);
-    fixture.node.change_map(|map| map.disks[0].state = DiskState::Out);
+    fixture.node.change_map_and_bump_epoch(|map| map.disks[0].state = DiskState::Out);
     assert!(fixture.run_round(chunk).await);
 }
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::types::{ChunkId, DiskId, ErasureScheme, StorageForm};
-use cairn_storage_erasure::locate::{LocatedPieces, read_piece, run_blocking};
+use cairn_storage_erasure::locate::{LocatedPieces, read_verified_piece, run_blocking};
 use cairn_storage_erasure::stripe;
 
 /// The most sets of shards that are tried. This covers any three wrong shards of the widest scheme.
@@ -27,7 +27,7 @@ pub struct StripeCheck {
 ///
 /// # Errors
 /// `Corrupt` if no set of the shards decodes to the chunk, or the error of a disk that does not respond.
-pub async fn check_stripe(
+pub async fn read_and_compare_stripe(
     client: &Client,
     chunk: ChunkId,
     scheme: ErasureScheme,
@@ -35,7 +35,7 @@ pub async fn check_stripe(
 ) -> Result<StripeCheck, DiskError> {
     let mut loaded: Vec<LoadedShard> = Vec::new();
     for (disk, piece) in located.pieces_in_form(StorageForm::Shards(scheme)) {
-        match (piece.id.shard(), read_piece(client, *disk, piece).await) {
+        match (piece.id.shard(), read_verified_piece(client, *disk, piece).await) {
             (Some(shard), Ok(bytes)) => loaded.push(LoadedShard { disk: *disk, index: shard.index(), bytes }),
             (_, Err(error @ (DiskError::Busy | DiskError::Unavailable(_)))) => return Err(error),
             _ => {}

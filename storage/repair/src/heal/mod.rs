@@ -53,10 +53,10 @@ const MAX_TRACKED_CHUNKS: usize = 16 * ENTRIES_PER_ROUND as usize;
 type VerifiedEntries = Mutex<HashMap<ChunkId, Option<UnixMillis>>>;
 
 pub async fn run_repair_queues(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
-    tokio::join!(process_queues(node.clone(), options), pending::expire_pending_writes(&*node));
+    tokio::join!(repair_queued_chunks_forever(node.clone(), options), pending::expire_pending_writes(&*node));
 }
 
-async fn process_queues(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
+async fn repair_queued_chunks_forever(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
     let mut first_seen: HashMap<GroupId, FirstSeenTimes> = HashMap::new();
     let verified = VerifiedEntries::default();
     loop {
@@ -147,11 +147,11 @@ impl QueueRepairer<'_> {
         let mut waiting = Vec::new();
         let mut lost = Vec::new();
         let mut failure = None;
-        let referenced = entries.iter().filter(|(_, work)| work.is_some() && self.has_shards());
+        let referenced = entries.iter().filter(|(_, work)| work.is_some() && self.layout_may_have_shards());
         let chunks: Vec<ChunkId> = referenced.map(|(entry, _)| self.chunk_id(entry)).collect();
         let located = locate_pieces(client, self.map, &chunks, SearchScope::Rows).await;
         let mut located: HashMap<_, _> = chunks.into_iter().zip(located).collect();
-        let budget = &self.node.pace().task_budget();
+        let budget = &self.node.pace().new_task_budget();
         let mut outcomes = futures::stream::iter(entries)
             .map(|(entry, work): (RepairEntry, Option<RepairWork>)| {
                 let located = located.remove(&self.chunk_id(&entry));
@@ -168,7 +168,7 @@ impl QueueRepairer<'_> {
             })
             .buffer_unordered(self.options.copies_at_a_time.max(1));
         while let Some((outcome, entry)) = outcomes.next().await {
-            self.track_verification(&entry, &outcome);
+            self.remember_verified_if_waiting(&entry, &outcome);
             match outcome {
                 // A disk that got a slot meanwhile may have listed its source before that had the piece.
                 RepairOutcome::Done if self.is_reassigned(&entry) => waiting.push(entry),
@@ -205,7 +205,7 @@ impl QueueRepairer<'_> {
         if !done.is_empty() {
             metrics::counter!("cairn_repairs_finished_total").increment(done.len() as u64);
             self.node.pace().record_repaired(done.len() as u64);
-            self.submit_command(Command::FinishRepair { done }).await?;
+            self.submit_and_log_rejection(Command::FinishRepair { done }).await?;
         } else if is_full {
             // All entries are blocked. Requeue them so that later ones get a turn.
             let mut by_known: HashMap<Vec<DiskId>, Vec<[u8; 32]>> = HashMap::new();
@@ -214,7 +214,7 @@ impl QueueRepairer<'_> {
                 by_known.entry(entry.known).or_default().push(entry.hash);
             }
             for (known, hashes) in by_known {
-                self.submit_command(Command::QueueRepair { hashes, known }).await?;
+                self.submit_and_log_rejection(Command::QueueRepair { hashes, known }).await?;
             }
         }
         Ok(counts)
@@ -223,7 +223,7 @@ impl QueueRepairer<'_> {
     /// Returns how many more of its pieces a chunk could lose.
     fn spare_pieces(&self, copy_work: &RepairWork, located: Option<&LocatedPieces>) -> isize {
         let Some(located) = located else {
-            return self.map.copy_count() as isize
+            return self.map.achievable_copy_count() as isize
                 - copy_work.missing.len() as isize
                 - isize::from(copy_work.must_wait)
                 - 1;
@@ -233,7 +233,7 @@ impl QueueRepairer<'_> {
     }
 
     /// Whether any chunk may be stored as shards.
-    fn has_shards(&self) -> bool {
+    fn layout_may_have_shards(&self) -> bool {
         self.map.layout.shards.is_some() || !self.map.layout.retiring.is_empty()
     }
 
@@ -244,7 +244,7 @@ impl QueueRepairer<'_> {
     }
 
     /// Remembers an entry that waits only for a disk that is down or full, and forgets any other.
-    fn track_verification(&self, entry: &RepairEntry, outcome: &RepairOutcome) {
+    fn remember_verified_if_waiting(&self, entry: &RepairEntry, outcome: &RepairOutcome) {
         let mut verified = self.verified.lock();
         if verified.len() >= MAX_TRACKED_CHUNKS {
             verified.clear();
@@ -259,7 +259,7 @@ impl QueueRepairer<'_> {
         }
     }
 
-    async fn submit_command(&self, command: Command) -> Result<(), ServiceError> {
+    async fn submit_and_log_rejection(&self, command: Command) -> Result<(), ServiceError> {
         if let Err(rejection) = self.node.client().submit(self.group, command).await? {
             tracing::warn!(group = %self.group, %rejection, "a group rejected a repair command");
         }
@@ -386,7 +386,7 @@ impl QueueRepairer<'_> {
         let (with_space, full): (Vec<_>, Vec<_>) = std::mem::take(&mut work.missing).into_iter().partition(has_space);
         work.missing = with_space;
         let mut missing_count = full.len();
-        for disk in placement::ranked_disks(chunk, self.map).into_iter().skip(self.map.copy_count()) {
+        for disk in placement::ranked_disks(chunk, self.map).into_iter().skip(self.map.achievable_copy_count()) {
             if missing_count == 0 {
                 break;
             }
@@ -415,7 +415,7 @@ impl QueueRepairer<'_> {
         self.node.pace().throttle(work.len.unwrap_or(0)).await;
         let data = match data {
             Some(data) => data,
-            None if self.has_shards() => {
+            None if self.layout_may_have_shards() => {
                 self.read_any_form(*chunk, &self.locate_chunk(*chunk, SearchScope::Rows).await).await?
             }
             None => self.read_from_any_copy(chunk, entry, work).await?,

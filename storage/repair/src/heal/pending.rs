@@ -17,7 +17,7 @@ pub(super) async fn expire_pending_writes(node: &dyn MaintenanceNode) {
         let led_groups = map.metadata_groups().filter(|group| client.level() >= ClusterLevel::V6 && node.leads(*group));
         join_all(led_groups.map(|group| async move {
             if let Ok(Err(error)) =
-                tokio::time::timeout(PENDING_EXPIRY_INTERVAL, expire_generation(client, group)).await
+                tokio::time::timeout(PENDING_EXPIRY_INTERVAL, expire_pending_write_generation(client, group)).await
             {
                 tracing::debug!(%group, %error, "failed to expire pending writes; will retry");
             }
@@ -26,7 +26,7 @@ pub(super) async fn expire_pending_writes(node: &dyn MaintenanceNode) {
     }
 }
 
-async fn expire_generation(client: &Client, group: GroupId) -> Result<(), ServiceError> {
+async fn expire_pending_write_generation(client: &Client, group: GroupId) -> Result<(), ServiceError> {
     let mut has_more = client.read(group, queries::PendingWrites {}).await? > 0;
     while has_more && let Ok(progress) = client.submit(group, Expire {}).await? {
         metrics::counter!("cairn_pending_writes_expired_total").increment(progress.taken.into());

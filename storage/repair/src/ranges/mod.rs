@@ -69,7 +69,7 @@ impl Deref for CountingNotify {
 impl RangeProgress {
     pub fn range_report(&self) -> RangeReport {
         RangeReport {
-            filled: self.fill.filled_rows(),
+            filled: self.fill.finished_rows_still_filling(),
             released: self.relocate.released_rows(),
             retired: self.relocate.retired_schemes(),
             is_refilling: self.fill.is_refilling(),

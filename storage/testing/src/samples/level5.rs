@@ -31,7 +31,7 @@ fn lineage(provenance: StampProvenance) -> Lineage {
     Lineage { stamp, site: Some(SITE), provenance, tags, legal_hold, retention_changed: true }
 }
 
-fn reservation() -> DirectoryEntry {
+fn undeleting_directory_entry() -> DirectoryEntry {
     DirectoryEntry { state: DirectoryState::Undeleting { incarnation: 3 }, ..directory_entry() }
 }
 
@@ -73,7 +73,7 @@ pub fn commands() -> Vec<Command> {
     let backup = BackupCommand::RecordDestination { location: [0xab; 32], name: "n".into(), lost_chunks: 4 };
     let root = [
         RootCommand::ReclaimBucket { bucket: bucket(), group: GroupId(2), incarnation: 3 },
-        RootCommand::SettleBucket { entry: reservation(), keep: true },
+        RootCommand::SettleBucket { entry: undeleting_directory_entry(), keep: true },
     ];
     let history = [
         HistoryCommand::Undelete { bucket: BUCKET, incarnation: 3, name: "n".into(), owner: OWNER },
@@ -89,7 +89,10 @@ pub fn commands() -> Vec<Command> {
 }
 
 pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
-    vec![Ok(CommandOutcome::Directory(reservation())), Err(Rejection::BucketTaken(Box::new(reservation())))]
+    vec![
+        Ok(CommandOutcome::Directory(undeleting_directory_entry())),
+        Err(Rejection::BucketTaken(Box::new(undeleting_directory_entry()))),
+    ]
 }
 
 pub fn queries() -> Vec<Query> {

@@ -30,7 +30,7 @@ fn chunked_body(round: u64, is_pending: bool) -> NewBody {
     }
 }
 
-fn put(body: NewBody) -> PutAnnotated {
+fn sample_put_annotated(body: NewBody) -> PutAnnotated {
     let object = NewContent { size: 9, etag: ETAG, checksum: Some(checksum()), attributes: attributes(), body };
     let key = "k".to_owned();
     let condition = WriteCondition::Absent;
@@ -49,8 +49,12 @@ pub fn commands() -> Vec<Command> {
         Command::Garbage(GarbageCommand::Collect { before_ms: 5, limit: 1000 }),
         Command::Garbage(GarbageCommand::Hold { manifests: vec![MANIFEST] }),
         Command::Garbage(GarbageCommand::ExpectSweep),
-        Command::PutAnnotated(Box::new(put(chunked_body(7, false)))),
-        Command::CopyChunks(Box::new(CopyChunks { source: shared_chunks(), id: MANIFEST, put: put(NewBody::Empty) })),
+        Command::PutAnnotated(Box::new(sample_put_annotated(chunked_body(7, false)))),
+        Command::CopyChunks(Box::new(CopyChunks {
+            source: shared_chunks(),
+            id: MANIFEST,
+            put: sample_put_annotated(NewBody::Empty),
+        })),
         Command::StorePart(Box::new(StorePart {
             bucket: BUCKET,
             key: "k".to_owned(),
@@ -65,7 +69,7 @@ pub fn commands() -> Vec<Command> {
             tail: chunked_body(1, false),
         })),
         Command::Backup(Box::new(BackupCommand::SetRestore(Some(UnfinishedRestore { backup: "n".to_owned() })))),
-        Command::PutAnnotated(Box::new(put(chunked_body(0, true)))),
+        Command::PutAnnotated(Box::new(sample_put_annotated(chunked_body(0, true)))),
         Command::Pending(PendingCommand::Confirm { manifests: vec![MANIFEST] }),
         Command::Pending(PendingCommand::Fail { manifest: MANIFEST }),
         Command::Pending(PendingCommand::Expire),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway::auth::SignatureRules;
-use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, sign_headers};
+use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, build_signature_headers};
 use cairn_storage::types::now_ms;
 use futures::StreamExt;
 use http::Request;
@@ -138,7 +138,8 @@ impl SimCluster {
         let raw_query = head.uri.query().unwrap_or("");
         let unsigned = RequestToSign { method: &head.method, raw_path, raw_query, headers: &head.headers };
         let keys = SigningCredentials { access_key: &self.root.access_key, secret_key: &self.root.secret_key };
-        let signed = sign_headers(&unsigned, UNSIGNED_PAYLOAD, keys, &SignatureRules::for_s3("us-east-1"), now_ms());
+        let signed =
+            build_signature_headers(&unsigned, UNSIGNED_PAYLOAD, keys, &SignatureRules::for_s3("us-east-1"), now_ms());
         head.headers.extend(signed.expect("valid keys"));
         if body.is_empty() || (stall + transfer_time).is_zero() {
             return Request::from_parts(head, body.into());

@@ -18,15 +18,16 @@ use cairn_storage_erasure::locate::{self, SearchScope};
 use futures::{StreamExt, stream};
 use http::header;
 
-use super::{binary_response, invalid_parameter};
+use super::{binary_response, invalid_parameter_error};
 
 /// Responds with a chunk whose manifest records the length `len`. An encrypted chunk is longer than that, and the
 /// manifest does not say whether it is one.
-pub(super) async fn chunk_response(gateway: &Gateway, client: &Client, chunk: ChunkId, len: u32) -> HandlerResult {
+pub(super) async fn serve_chunk(gateway: &Gateway, client: &Client, chunk: ChunkId, len: u32) -> HandlerResult {
     if !(1..=MAX_CHUNK_LEN).contains(&(len as usize)) {
-        return Err(invalid_parameter("chunk length"));
+        return Err(invalid_parameter_error("chunk length"));
     }
-    let encrypted_len = u32::try_from(encrypted_len(len as usize)).map_err(|_| invalid_parameter("chunk length"))?;
+    let encrypted_len =
+        u32::try_from(encrypted_len(len as usize)).map_err(|_| invalid_parameter_error("chunk length"))?;
     let reservation = gateway.data_path().reserve_backup_response(encrypted_len.into()).await.ok_or(Code::SlowDown)?;
     let mut stored = read_from_assigned_disks(client, chunk).await;
     for stored_len in [len, encrypted_len] {
@@ -37,7 +38,7 @@ pub(super) async fn chunk_response(gateway: &Gateway, client: &Client, chunk: Ch
     let Some(mut buffers) = stored else { return Err(Box::pin(diagnose_unreadable_chunk(client, chunk)).await) };
     let stored_len: usize = buffers.iter().map(Bytes::len).sum();
     if ![len as usize, encrypted_len as usize].contains(&stored_len) {
-        return Err(invalid_parameter("chunk length"));
+        return Err(invalid_parameter_error("chunk length"));
     }
     let last = buffers.pop().map(|last| reservation.attach_to(last));
     let buffers = stream::iter(buffers.into_iter().chain(last).map(Ok::<_, Infallible>));
@@ -51,16 +52,16 @@ async fn read_from_assigned_disks(client: &Client, chunk: ChunkId) -> Option<Vec
     let map = client.map();
     if map.layout.uses_ranges() {
         let located = locate::locate_pieces(client, &map, &[chunk], SearchScope::Rows).await.pop()?;
-        return locate::read_chunk(client, chunk, &located).await.ok();
+        return locate::read_verified_chunk(client, chunk, &located).await.ok();
     }
     let mut disks = placement::assigned_disks(&chunk, &map);
     disks.retain(|disk| client.is_up(*disk));
     disks.sort_by_key(|disk| !client.is_local(*disk));
     for disk in disks {
         let read = async {
-            let service = client.repair_disk(disk)?;
+            let service = client.repair_service(disk)?;
             let piece = service.ranges().ok()?.lookup(vec![chunk]).await.ok()?.pop()??;
-            locate::read_piece(client, disk, &piece).await.ok()
+            locate::read_verified_piece(client, disk, &piece).await.ok()
         };
         if let Some(buffers) = read.await {
             return Some(buffers);
@@ -86,7 +87,10 @@ async fn read_degraded(gateway: &Gateway, chunk: ChunkId, len: u32) -> Option<Ve
 /// Returns the error for a chunk that could not be read.
 async fn diagnose_unreadable_chunk(client: &Client, chunk: ChunkId) -> S3Error {
     if copies::locate_pieces(client, &client.map(), &[chunk], true).await.iter().any(copies::is_worth_retrying) {
-        return S3Error::with(Code::ServiceUnavailable, format!("Chunk {chunk} cannot be read at the moment."));
+        return S3Error::with_message(Code::ServiceUnavailable, format!("Chunk {chunk} cannot be read at the moment."));
     }
-    S3Error::with(Code::NoSuchKey, format!("Chunk {chunk} is lost. `cairn fsck` names the objects that need it."))
+    S3Error::with_message(
+        Code::NoSuchKey,
+        format!("Chunk {chunk} is lost. `cairn fsck` names the objects that need it."),
+    )
 }

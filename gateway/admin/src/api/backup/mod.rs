@@ -81,12 +81,12 @@ async fn end_session(
         (Some(destination), None, Some(name), Some(lost)) => {
             Some((destination, name, parse_parameter::<NonZeroU64>(lost, "number of lost chunks")?.get()))
         }
-        _ => return Err(invalid_parameter("combination of destination, completed, partial and lost-chunks")),
+        _ => return Err(invalid_parameter_error("combination of destination, completed, partial and lost-chunks")),
     };
     if let Some((destination, name, lost_chunks)) = record {
         let mut location = [0; 32];
-        hex::decode_to_slice(destination, &mut location).map_err(|_| invalid_parameter("destination"))?;
-        backup::record_destination(&client, location, name, lost_chunks).await.map_err(backup_error_to_s3)?;
+        hex::decode_to_slice(destination, &mut location).map_err(|_| invalid_parameter_error("destination"))?;
+        backup::record_latest_backup_at(&client, location, name, lost_chunks).await.map_err(backup_error_to_s3)?;
     }
     backup::end_backup(&client, session, completed).await.map_err(backup_error_to_s3)?;
     tracing::info!(session = id, completed, partial, "backup session ended");
@@ -98,7 +98,7 @@ async fn begin_session(
     pass: AuthorizedPass,
     mut request: GatewayRequest,
 ) -> JsonResult<BeginBackupResponse> {
-    let keys = seal_portable_key(&gateway.settings().keyring, &request.read_document(&gateway).await?)?;
+    let keys = seal_portable_key(&gateway.settings().keyring, &request.read_verified_body(&gateway).await?)?;
     let client = gateway.client(pass);
     cairn_gateway_maintenance::unfinished_restore::ensure_restore_finished(client).await?;
     let session = backup::begin_backup(client).await.map_err(backup_error_to_s3)?;
@@ -128,11 +128,12 @@ async fn begin_session(
 fn seal_portable_key(keyring: &Keyring, body: &[u8]) -> Result<SealedPortableKey, S3Error> {
     let malformed = || {
         let message = "The body must be JSON: {\"public_key\": \"an X25519 public key in base64\"}.";
-        S3Error::with(Code::InvalidArgument, message)
+        S3Error::with_message(Code::InvalidArgument, message)
     };
     let request: BeginBackupRequest = serde_json::from_slice(body).map_err(|_| malformed())?;
     let receiver = STANDARD.decode(request.public_key).map_err(|_| malformed())?;
-    let missing = || S3Error::with(Code::NotImplemented, "This gateway has no key derived from the cluster secret.");
+    let missing =
+        || S3Error::with_message(Code::NotImplemented, "This gateway has no key derived from the cluster secret.");
     match transport::seal_to_public_key(&receiver, &keyring.portable_key().ok_or_else(missing)?.to_bytes()) {
         Ok((sender, sealed)) => {
             Ok(SealedPortableKey { public_key: STANDARD.encode(sender), sealed: STANDARD.encode(sealed) })
@@ -170,14 +171,9 @@ async fn get_chunk(
 ) -> HandlerResult {
     let client = gateway.client(pass);
     let mut chunk = ChunkId { group: parse_group_id(client, &group)?, hash: [0; 32] };
-    hex::decode_to_slice(hash, &mut chunk.hash).map_err(|_| invalid_parameter("chunk hash"))?;
-    chunks::chunk_response(
-        &gateway,
-        client,
-        chunk,
-        parse_parameter(query.get("len").unwrap_or_default(), "chunk length")?,
-    )
-    .await
+    hex::decode_to_slice(hash, &mut chunk.hash).map_err(|_| invalid_parameter_error("chunk hash"))?;
+    chunks::serve_chunk(&gateway, client, chunk, parse_parameter(query.get("len").unwrap_or_default(), "chunk length")?)
+        .await
 }
 
 fn binary_response(body: Body) -> Response<Body> {
@@ -192,20 +188,20 @@ fn backup_error_to_s3(error: BackupError) -> S3Error {
         BackupError::Unsettled => Code::ServiceUnavailable,
         _ => Code::OperationAborted,
     };
-    S3Error::with(code, format!("The backup cannot proceed: {error}."))
+    S3Error::with_message(code, format!("The backup cannot proceed: {error}."))
 }
 
-fn invalid_parameter(label: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, format!("The {label} is not valid."))
+fn invalid_parameter_error(label: &str) -> S3Error {
+    S3Error::with_message(Code::InvalidArgument, format!("The {label} is not valid."))
 }
 
 fn parse_parameter<T: FromStr>(text: &str, label: &str) -> Result<T, S3Error> {
-    text.parse().map_err(|_| invalid_parameter(label))
+    text.parse().map_err(|_| invalid_parameter_error(label))
 }
 
 fn parse_session_id(text: &str) -> Result<u64, S3Error> {
     let mut bytes = [0; 8];
-    hex::decode_to_slice(text, &mut bytes).map_err(|_| invalid_parameter("session ID"))?;
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| invalid_parameter_error("session ID"))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
@@ -217,7 +213,7 @@ fn parse_group_id(client: &Client, text: &str) -> Result<GroupId, S3Error> {
         .iter()
         .any(|entry| entry.id == group)
         .then_some(group)
-        .ok_or_else(|| invalid_parameter("Raft group ID"))
+        .ok_or_else(|| invalid_parameter_error("Raft group ID"))
 }
 
 fn validate_backup_name(name: &str) -> Result<&str, S3Error> {
@@ -226,7 +222,7 @@ fn validate_backup_name(name: &str) -> Result<&str, S3Error> {
         return Ok(name);
     }
     let message = format!("A backup's name must have 1 to {MAX_BACKUP_NAME_LEN} letters, digits, or any of -_.:");
-    Err(S3Error::with(Code::InvalidArgument, message))
+    Err(S3Error::with_message(Code::InvalidArgument, message))
 }
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
 use std::sync::Arc;
 
 use cairn_storage_base::types::{DiskEntry, Epoch, GroupId, NodeEntry, ReplicaId};
-use cairn_storage_testing::fixtures::disk;
+use cairn_storage_testing::fixtures::disk_id;
 
 use super::*;
 
 /// Two nodes with one disk each. The first disk holds the only voter.
 fn two_node_overview() -> ClusterOverview {
     let mut overview = cairn_storage_testing::fixtures::healthy_cluster(2);
-    Arc::make_mut(&mut overview.map).groups = vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(1), disk(1))])];
-    ClusterOverview { leaders: vec![(GroupId(0), ReplicaId(1), disk(1))], ..overview }
+    Arc::make_mut(&mut overview.map).groups = vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(1), disk_id(1))])];
+    ClusterOverview { leaders: vec![(GroupId(0), ReplicaId(1), disk_id(1))], ..overview }
 }
 
 fn rejection_code(overview: &ClusterOverview, target: DiskChangeTarget, change: DiskStateChange) -> Code {
@@ -19,7 +19,7 @@ fn rejection_code(overview: &ClusterOverview, target: DiskChangeTarget, change: 
 #[test]
 fn a_removed_disk_is_taken_back_only_while_it_is_open() {
     let mut overview = two_node_overview();
-    let target = DiskChangeTarget::Disk(disk(2));
+    let target = DiskChangeTarget::Disk(disk_id(2));
     overview.map =
         Arc::new(map_after_change(&overview.map, &overview, target, DiskStateChange::Remove { force: true }).unwrap());
     for target in [target, DiskChangeTarget::Node(NodeId(2))] {
@@ -36,8 +36,8 @@ fn a_removed_disk_is_taken_back_only_while_it_is_open() {
 fn a_disk_with_data_is_not_removed() {
     let mut overview = two_node_overview();
     let remove = DiskStateChange::Remove { force: false };
-    assert_eq!(rejection_code(&overview, DiskChangeTarget::Disk(disk(1)), remove), Code::OperationAborted);
-    assert_eq!(rejection_code(&overview, DiskChangeTarget::Disk(disk(2)), remove), Code::OperationAborted);
+    assert_eq!(rejection_code(&overview, DiskChangeTarget::Disk(disk_id(1)), remove), Code::OperationAborted);
+    assert_eq!(rejection_code(&overview, DiskChangeTarget::Disk(disk_id(2)), remove), Code::OperationAborted);
     let drained =
         map_after_change(&overview.map, &overview, DiskChangeTarget::Node(NodeId(2)), DiskStateChange::Drain).unwrap();
     assert_eq!(drained.disks[1].state, DiskState::Draining);
@@ -59,7 +59,7 @@ fn a_disk_with_data_is_not_removed() {
 fn only_a_forced_drain_lowers_the_number_of_copies() {
     let overview = two_node_overview();
     for (change, is_allowed) in [(DiskStateChange::Drain, false), (DiskStateChange::ForceDrain, true)] {
-        let new = map_after_change(&overview.map, &overview, DiskChangeTarget::Disk(disk(2)), change).unwrap();
+        let new = map_after_change(&overview.map, &overview, DiskChangeTarget::Disk(disk_id(2)), change).unwrap();
         assert_eq!(check_drain_redundancy(&overview.map, &new, change).is_ok(), is_allowed);
     }
 }
@@ -80,7 +80,7 @@ fn the_last_disk_is_neither_drained_nor_removed() {
         Code::OperationAborted
     );
     assert_eq!(
-        rejection_code(&single_disk, DiskChangeTarget::Disk(disk(1)), DiskStateChange::Remove { force: true }),
+        rejection_code(&single_disk, DiskChangeTarget::Disk(disk_id(1)), DiskStateChange::Remove { force: true }),
         Code::OperationAborted
     );
 }
@@ -93,7 +93,7 @@ fn an_unknown_node_or_disk_is_an_invalid_argument() {
         Code::InvalidArgument
     );
     assert_eq!(
-        rejection_code(&overview, DiskChangeTarget::Disk(disk(7)), DiskStateChange::Undrain),
+        rejection_code(&overview, DiskChangeTarget::Disk(disk_id(7)), DiskStateChange::Undrain),
         Code::InvalidArgument
     );
 }

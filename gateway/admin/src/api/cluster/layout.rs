@@ -39,7 +39,7 @@ impl RowCounts {
 }
 
 fn current_rows(map: &ClusterMap) -> impl Iterator<Item = &PlacementRow> {
-    map.layout.current_tables().flat_map(|(_, table)| table.rows())
+    map.layout.tables_for_new_pieces().flat_map(|(_, table)| table.rows())
 }
 
 fn accepting_disk_count(map: &ClusterMap) -> usize {
@@ -53,7 +53,7 @@ fn too_few_nodes_warning(map: &ClusterMap) -> Option<String> {
     let warning = "fewer than three nodes take data, so one machine gets two voters of a group and two copies of a chunk, \
                    and its loss stops the cluster: add a node, or undrain one";
     // The operator of a single machine needs no such warning.
-    (map.nodes.len() > 1 && nodes.len() < map.copy_count().min(3)).then(|| warning.to_owned())
+    (map.nodes.len() > 1 && nodes.len() < map.achievable_copy_count().min(3)).then(|| warning.to_owned())
 }
 
 /// Returns warnings about a layout for which the cluster lacks nodes or disks.
@@ -104,7 +104,7 @@ pub fn layout_warnings(map: &ClusterMap) -> Vec<String> {
 
 /// Checks that the disks that remain after a drain can hold the current scheme. The error is a message for the
 /// operator.
-pub(super) fn check_drain(map: &ClusterMap, drained: &ClusterMap) -> Result<(), String> {
+pub(super) fn check_scheme_fits_after_drain(map: &ClusterMap, drained: &ClusterMap) -> Result<(), String> {
     let Some(scheme) = map.layout.scheme().filter(|_| accepting_disk_count(drained) < accepting_disk_count(map)) else {
         return Ok(());
     };
@@ -142,7 +142,12 @@ pub(super) fn reason_disk_is_needed(map: &ClusterMap, disk: DiskId) -> Option<St
     }
     let mut retiring = map.layout.retiring.iter();
     let old_shards = retiring.find(|old_shards| {
-        old_shards.table.rows().iter().flat_map(PlacementRow::holders).any(|(holder, _)| holder == disk)
+        old_shards
+            .table
+            .rows()
+            .iter()
+            .flat_map(PlacementRow::assigned_and_leaving_disks)
+            .any(|(holder, _)| holder == disk)
     })?;
     if is_out {
         return Some(format!(
@@ -163,19 +168,19 @@ mod tests {
     use cairn_storage_base::types::{Leaver, Slot};
 
     use super::*;
-    use cairn_storage_testing::fixtures::{disk, erasure_coded_map};
+    use cairn_storage_testing::fixtures::{disk_id, erasure_coded_map};
 
-    fn shard_row(map: &mut ClusterMap) -> &mut PlacementRow {
+    fn first_shard_row_mut(map: &mut ClusterMap) -> &mut PlacementRow {
         &mut Arc::make_mut(&mut map.layout.shards.as_mut().unwrap().table).rows_mut()[0]
     }
 
     /// Returns a map in which a new disk fills the slot of disk 5, which has this state.
     fn map_replacing_disk(state: DiskState) -> ClusterMap {
         let mut map = erasure_coded_map();
-        map.disks.push(DiskEntry { id: disk(6), ..map.disks[0].clone() });
+        map.disks.push(DiskEntry { id: disk_id(6), ..map.disks[0].clone() });
         map.disks[5].state = state;
-        shard_row(&mut map).slots[5] = Slot { disk: disk(6), filling: true };
-        shard_row(&mut map).leaving.push(Leaver { disk: disk(5), position: 5 });
+        first_shard_row_mut(&mut map).slots[5] = Slot { disk: disk_id(6), filling: true };
+        first_shard_row_mut(&mut map).leaving.push(Leaver { disk: disk_id(5), position: 5 });
         map
     }
 
@@ -193,7 +198,7 @@ mod tests {
         let mut map = erasure_coded_map();
         (map.layout.retiring, map.layout.redundancy) =
             (map.layout.shards.take().into_iter().collect(), StorageForm::Copies);
-        assert!(reason_disk_is_needed(&map, disk(5)).unwrap().contains("4+2 shards"));
+        assert!(reason_disk_is_needed(&map, disk_id(5)).unwrap().contains("4+2 shards"));
     }
 
     #[test]
@@ -211,23 +216,26 @@ mod tests {
         let map = erasure_coded_map();
         let mut drained = erasure_coded_map();
         drained.disks[5].state = DiskState::Draining;
-        assert!(check_drain(&map, &drained).unwrap_err().contains("cairn config set redundancy"));
+        assert!(check_scheme_fits_after_drain(&map, &drained).unwrap_err().contains("cairn config set redundancy"));
         assert_eq!(
-            check_drain(&map_replacing_disk(DiskState::Active), &map_replacing_disk(DiskState::Draining)),
+            check_scheme_fits_after_drain(
+                &map_replacing_disk(DiskState::Active),
+                &map_replacing_disk(DiskState::Draining)
+            ),
             Ok(())
         );
     }
 
     #[test]
     fn a_disk_is_needed_until_its_rows_are_complete_without_it() {
-        assert!(reason_disk_is_needed(&erasure_coded_map(), disk(5)).unwrap().contains("assigned 1 ranges"));
+        assert!(reason_disk_is_needed(&erasure_coded_map(), disk_id(5)).unwrap().contains("assigned 1 ranges"));
         for (state, is_needed_once_filled) in [(DiskState::Draining, true), (DiskState::Out, false)] {
             let mut map = map_replacing_disk(state);
-            assert!(reason_disk_is_needed(&map, disk(5)).is_some());
-            shard_row(&mut map).slots[5].filling = false;
-            assert_eq!(reason_disk_is_needed(&map, disk(5)).is_some(), is_needed_once_filled);
-            shard_row(&mut map).leaving.clear();
-            assert_eq!(reason_disk_is_needed(&map, disk(5)), None);
+            assert!(reason_disk_is_needed(&map, disk_id(5)).is_some());
+            first_shard_row_mut(&mut map).slots[5].filling = false;
+            assert_eq!(reason_disk_is_needed(&map, disk_id(5)).is_some(), is_needed_once_filled);
+            first_shard_row_mut(&mut map).leaving.clear();
+            assert_eq!(reason_disk_is_needed(&map, disk_id(5)), None);
         }
     }
 }

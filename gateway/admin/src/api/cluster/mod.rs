@@ -9,7 +9,7 @@ use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::routing::extract::{PathParams, QueryParams};
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_api::status::{ClusterOverview, DiskHeartbeatState};
@@ -17,7 +17,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, NodeI
 use futures::future::BoxFuture;
 
 use self::removal::RemovalLoss;
-use super::health::health_report;
+use super::health::fetch_health_report;
 use super::{capacity, config};
 
 /// A change to the state of disks.
@@ -50,7 +50,7 @@ impl DiskChangeTarget {
             "nodes" => id.parse().ok().map(|id| Self::Node(NodeId(id))),
             _ => id.parse().ok().map(Self::Disk),
         };
-        target.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The node or disk ID is not valid."))
+        target.ok_or_else(|| S3Error::with_message(Code::InvalidArgument, "The node or disk ID is not valid."))
     }
 }
 
@@ -58,7 +58,7 @@ impl DiskChangeTarget {
 ///
 /// # Errors
 /// `InvalidArgument` for a malformed id, `MethodNotAllowed` for an unknown action.
-pub fn parse_change(
+pub fn parse_cluster_change(
     kind: &str,
     id: &str,
     action: &str,
@@ -119,10 +119,10 @@ pub async fn change_disk_state(
     let mut last_check = None;
     for () in config::map_change_attempts() {
         let map = config::read_newest_map(client).await.map_err(explain_root_outage)?;
-        let mut new_map = map_after_change(&map, &client.overview().await?, target, change)?;
+        let mut new_map = map_after_change(&map, &client.fetch_overview().await?, target, change)?;
         cairn_storage_balance::refill_returned_disks(&map, &mut new_map);
         if new_map == map {
-            return health_report(gateway, pass).await;
+            return fetch_health_report(gateway, pass).await;
         }
         let loss = match last_check.take() {
             Some((disks, loss)) if disks == map.disks => loss,
@@ -145,12 +145,12 @@ pub async fn change_disk_state(
                 tracing::info!(%target, %change, epoch = %new_map.epoch, "the cluster map was changed");
                 loss.queue_for_repair(client).await;
                 scan_returned_disks(client, &map, &new_map).await;
-                let mut status = status_after_change(health_report(gateway, pass).await?, &map, &new_map);
+                let mut status = status_after_change(fetch_health_report(gateway, pass).await?, &map, &new_map);
                 status.warnings.extend(loss.warning());
                 return Ok(status);
             }
             Err(Rejection::MapChanged) => last_check = Some((map.disks, loss)),
-            Err(rejection) => return Err(unexpected_rejection(rejection)),
+            Err(rejection) => return Err(log_unexpected_rejection(rejection)),
         }
     }
     Err(config::too_many_conflicts())
@@ -159,7 +159,7 @@ pub async fn change_disk_state(
 fn explain_root_outage(error: S3Error) -> S3Error {
     let message =
         "The cluster map cannot be changed while the root group does not respond. `cairn status` gives the cause.";
-    if error.code == Code::ServiceUnavailable { S3Error::with(error.code, message) } else { error }
+    if error.code == Code::ServiceUnavailable { S3Error::with_message(error.code, message) } else { error }
 }
 
 /// Adds the effects of the change from `map` to `new_map` to a status, whose node may not have the new map yet.
@@ -167,8 +167,8 @@ fn status_after_change(mut status: HealthReport, map: &ClusterMap, new_map: &Clu
     if status.epoch < new_map.epoch.0 {
         status.health = status.health.max(Health::Degraded);
     }
-    let before = map.copy_count();
-    let after = new_map.copy_count();
+    let before = map.achievable_copy_count();
+    let after = new_map.achievable_copy_count();
     status.warnings = layout::layout_warnings(new_map);
     status.warnings.extend(
         (after < before).then(|| format!("copies of each chunk fall from {before} to {after}: add a node or a disk")),
@@ -180,7 +180,7 @@ fn status_after_change(mut status: HealthReport, map: &ClusterMap, new_map: &Clu
 async fn scan_returned_disks(client: &Client, map: &ClusterMap, new_state: &ClusterMap) {
     let disks = map.disks.iter().zip(&new_state.disks);
     for (disk, _) in disks.filter(|(old, new_state)| old.state == DiskState::Removed && new_state.state != old.state) {
-        if let Some(service) = client.repair_disk(disk.id)
+        if let Some(service) = client.repair_service(disk.id)
             && let Err(error) = service.walk(true).await
         {
             tracing::warn!(disk = %disk.id, %error, "failed to start the scan of a disk; `cairn gc run` starts one");
@@ -205,7 +205,7 @@ async fn preview_unboxed(
     target: DiskChangeTarget,
     change: DiskStateChange,
 ) -> Result<ClusterMap, S3Error> {
-    let overview = gateway.client(pass).overview().await?;
+    let overview = gateway.client(pass).fetch_overview().await?;
     let new_map = map_after_change(&overview.map, &overview, target, change)?;
     check_change_is_safe(gateway.client(pass), &overview.map, &new_map, change).await?;
     Ok(new_map)
@@ -230,10 +230,11 @@ async fn check_change_is_safe(
 /// Refuses an unforced drain that leaves too few disks for the current number of copies, or for the current scheme.
 fn check_drain_redundancy(map: &ClusterMap, new_map: &ClusterMap, change: DiskStateChange) -> Result<(), S3Error> {
     if change == DiskStateChange::Drain {
-        layout::check_drain(map, new_map).map_err(|message| S3Error::with(Code::OperationAborted, message))?;
+        layout::check_scheme_fits_after_drain(map, new_map)
+            .map_err(|message| S3Error::with_message(Code::OperationAborted, message))?;
     }
-    let before = map.copy_count();
-    let after = new_map.copy_count();
+    let before = map.achievable_copy_count();
+    let after = new_map.achievable_copy_count();
     if change != DiskStateChange::Drain || after >= before {
         return Ok(());
     }
@@ -241,7 +242,7 @@ fn check_drain_redundancy(map: &ClusterMap, new_map: &ClusterMap, change: DiskSt
         "No other disk can take over, so copies of each chunk would fall from {before} to {after}, and the loss of one \
          more disk would stop the cluster. Add a node or a disk first, or drain with --force to accept that."
     );
-    Err(S3Error::with(Code::OperationAborted, message))
+    Err(S3Error::with_message(Code::OperationAborted, message))
 }
 
 /// Returns the cluster map after the change. Fails with `InvalidArgument` if the target is not in the map, and with
@@ -284,11 +285,11 @@ fn map_after_change(
         }
     }
     if !target_exists {
-        return Err(S3Error::with(Code::InvalidArgument, "The cluster has no such node or disk."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The cluster has no such node or disk."));
     }
     let active_disks = |map: &ClusterMap| map.disks.iter().filter(|disk| disk.state == DiskState::Active).count();
     if active_disks(&new_map) == 0 && active_disks(map) > 0 {
-        return Err(S3Error::with(Code::OperationAborted, "No disk would be left to take the data."));
+        return Err(S3Error::with_message(Code::OperationAborted, "No disk would be left to take the data."));
     }
     Ok(new_map)
 }
@@ -313,7 +314,7 @@ fn can_take_back_disk(
         }
         DiskChangeTarget::Node(_) if is_known => Ok(is_open),
         _ if is_open && is_known => Ok(true),
-        _ => Err(S3Error::with(
+        _ => Err(S3Error::with_message(
             Code::OperationAborted,
             format!(
                 "Disk {disk} was removed. To take it back, restart node {} with its directory, and try again.",
@@ -325,7 +326,7 @@ fn can_take_back_disk(
 
 /// Checks that a disk holds nothing that is still needed, so that it can be removed.
 fn check_removable(map: &ClusterMap, overview: &ClusterOverview, disk: DiskId) -> Result<(), S3Error> {
-    let refuse = |text: &str| Err(S3Error::with(Code::OperationAborted, format!("Disk {disk} {text}")));
+    let refuse = |text: &str| Err(S3Error::with_message(Code::OperationAborted, format!("Disk {disk} {text}")));
     if map.groups.iter().flat_map(GroupEntry::all_replicas).any(|(_, member)| member == disk) {
         let mut nodes = overview.nodes.iter().filter(|node| node.up);
         let is_up = nodes.any(|node| node.disks.iter().any(|heartbeat| heartbeat.id == disk && heartbeat.up));

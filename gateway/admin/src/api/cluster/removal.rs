@@ -47,7 +47,7 @@ pub(super) async fn check_disk_removal(
     new_map: &ClusterMap,
     accepts_loss: bool,
 ) -> Result<RemovalLoss, S3Error> {
-    let refuse = |message: String| Err(S3Error::with(Code::OperationAborted, message));
+    let refuse = |message: String| Err(S3Error::with_message(Code::OperationAborted, message));
     let changed = map.disks.iter().zip(&new_map.disks).filter(|(old, new_map)| old.state != new_map.state);
     let removed: HashSet<DiskId> =
         changed.filter(|(_, new_map)| new_map.state == DiskState::Removed).map(|(_, new_map)| new_map.id).collect();

@@ -9,7 +9,7 @@ use cairn_storage_api::client::{
 use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse};
 use cairn_storage_api::status::{ChunkCopyStat, ClusterOverview, ListedChunk, ScanStatus, ScrubStatus};
 use cairn_storage_base::types::Epoch;
-use cairn_storage_testing::fixtures::{disk, healthy_cluster};
+use cairn_storage_testing::fixtures::{disk_id, healthy_cluster};
 use futures::future::{BoxFuture, FutureExt, ready};
 
 use super::*;
@@ -54,11 +54,11 @@ impl ClusterDisks for StartingNode {
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        Some(Arc::new(LookupOnlyDisk { has_chunk: id != disk(4) }))
+        Some(Arc::new(LookupOnlyDisk { has_chunk: id != disk_id(4) }))
     }
 
     fn is_up(&self, id: DiskId) -> bool {
-        id == disk(4) || Instant::now() >= self.heartbeats_at
+        id == disk_id(4) || Instant::now() >= self.heartbeats_at
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {

@@ -8,7 +8,7 @@ use cairn_storage_api::status::DiskCondition;
 use cairn_storage_base::types::DiskEntry;
 
 use super::ClusterObservation;
-use super::model::{HealthFindings, pluralize};
+use super::model::{HealthFindings, count_with_noun};
 
 /// The most deleted or truncated segment files of a disk that a problem names.
 const MAX_NAMED_FILES: usize = 3;
@@ -27,7 +27,7 @@ pub(super) fn add_damage_problems(
     if is_any_down && (lookup.unreachable > 0 || facts.is_data_unavailable()) {
         let subject = match lookup.unreachable {
             0 => "Some chunks".to_owned(),
-            count => format!("At least {}", pluralize(count, "chunk", "chunks")),
+            count => format!("At least {}", count_with_noun(count, "chunk", "chunks")),
         };
         findings.add(
             Health::Unavailable,
@@ -39,7 +39,7 @@ pub(super) fn add_damage_problems(
     } else if lookup.unreachable > 0 {
         let cause = format!(
             "{} not found, and a disk did not respond.",
-            pluralize(lookup.unreachable, "chunk was", "chunks were")
+            count_with_noun(lookup.unreachable, "chunk was", "chunks were")
         );
         findings.add(Health::Degraded, "data-unchecked", cause, "Run `cairn status` again, or `cairn fsck`.");
     } else if observation.may_need_down_disks() {
@@ -63,7 +63,7 @@ pub(super) fn add_damage_problems(
         findings.add(
             Health::Degraded,
             "data-lost",
-            format!("{} lost, and cannot be repaired from any disk in use.", pluralize(lookup.lost, "chunk is", "chunks are")),
+            format!("{} lost, and cannot be repaired from any disk in use.", count_with_noun(lookup.lost, "chunk is", "chunks are")),
             "If a removed disk is intact, take it back. Otherwise `cairn fsck` names the objects that need them: restore \
              those from a backup, or delete them.",
         );
@@ -79,7 +79,7 @@ pub(super) fn add_damage_problems(
     if lookup.corrupt > 0 {
         let cause = format!(
             "{} a corrupt copy or shard, and can be repaired.",
-            pluralize(lookup.corrupt, "chunk has", "chunks have")
+            count_with_noun(lookup.corrupt, "chunk has", "chunks have")
         );
         findings.add(Health::Degraded, "data-corrupt", cause, "If this lasts, run `cairn fsck --repair`.");
     }

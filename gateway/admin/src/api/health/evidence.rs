@@ -66,8 +66,11 @@ impl ClusterObservation {
 
     /// Returns the chunks of `group` that a disk has named as corrupt or as lacking a piece, or that are overdue.
     pub fn reported_suspect_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
-        let incomplete =
-            self.disk_work().flat_map(|(_, work)| &work.incomplete_chunks).chain(&self.overdue_chunks).copied();
+        let incomplete = self
+            .unfinished_disk_work()
+            .flat_map(|(_, work)| &work.incomplete_chunks)
+            .chain(&self.overdue_chunks)
+            .copied();
         incomplete.filter(|chunk| chunk.group == group).chain(self.corrupt_chunks(group)).collect()
     }
 
@@ -116,7 +119,7 @@ impl ClusterObservation {
         {
             return Some(format!("node {} has not reported its state", silent.id));
         }
-        if self.disk_work().any(|(_, work)| work.incomplete > work.incomplete_chunks.len() as u64) {
+        if self.unfinished_disk_work().any(|(_, work)| work.incomplete > work.incomplete_chunks.len() as u64) {
             return Some("disks have found more incomplete chunks than they can report".to_owned());
         }
         (!map.layout.uses_ranges() && self.is_checking_placement())

@@ -41,7 +41,7 @@ impl ClusterObservation {
         let writable: Vec<&DiskEntry> = accepting.iter().copied().filter(|disk| has_space(disk.id)).collect();
         map.disks.iter().any(|disk| is_full(disk.id))
             && (map.groups.iter().any(is_stuck)
-                || writable.len() < map.copy_count().min(2)
+                || writable.len() < map.achievable_copy_count().min(2)
                 || map.count_nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2 && count_nodes(&writable) < 2)
     }
 
@@ -51,7 +51,7 @@ impl ClusterObservation {
     }
 
     /// The unfinished work of each disk that is up and not removed.
-    pub(super) fn disk_work(&self) -> impl Iterator<Item = (DiskId, &DiskWork)> {
+    pub(super) fn unfinished_disk_work(&self) -> impl Iterator<Item = (DiskId, &DiskWork)> {
         let is_member = |disk| self.overview.map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed);
         let disks =
             self.reports.iter().flat_map(|report| &report.disks).filter(|disk| disk.work != DiskWork::default());

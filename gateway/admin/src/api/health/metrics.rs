@@ -18,12 +18,13 @@ const INTERVAL_PER_DISK: Duration = Duration::from_millis(50);
 
 /// Updates the metrics of the health report periodically. Never returns.
 #[inline(never)]
-pub fn export_metrics(gateway: Gateway, client: Client) -> BoxFuture<'static, ()> {
+pub fn run_health_metrics_loop(gateway: Gateway, client: Client) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut problems = BTreeMap::new();
         tokio::time::sleep(FIRST_REPORT_DELAY).await;
         loop {
-            let status = super::build_report(&gateway, &client, replication::METRICS_MAX_PROBE_AGE, None).await.ok();
+            let status =
+                super::gather_health_report(&gateway, &client, replication::METRICS_MAX_PROBE_AGE, None).await.ok();
             publish_gauges(status.as_ref(), &mut problems);
             if let Some(status) = status {
                 replication::publish_queue_gauges(&status.replication, &gateway.settings().replication);

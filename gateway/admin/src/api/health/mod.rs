@@ -40,7 +40,7 @@ use futures::future::{BoxFuture, OptionFuture, join_all};
 use tokio::time::timeout;
 
 use self::evidence::SuspectChunkSummary;
-pub use self::metrics::export_metrics;
+pub use self::metrics::run_health_metrics_loop;
 use super::replication;
 
 /// Timeout for a Raft group, so that a group without a leader does not block the status of the others.
@@ -88,13 +88,13 @@ pub(super) struct ClusterObservation {
 /// # Errors
 /// No storage node responds.
 #[inline(never)]
-pub fn health_report(gateway: &Gateway, pass: AuthorizedPass) -> BoxFuture<'_, Result<HealthReport, S3Error>> {
+pub fn fetch_health_report(gateway: &Gateway, pass: AuthorizedPass) -> BoxFuture<'_, Result<HealthReport, S3Error>> {
     let client = gateway.client(pass);
-    Box::pin(build_report(gateway, client, Duration::ZERO, Some(gateway.space_cache().measurement(client))))
+    Box::pin(gather_health_report(gateway, client, Duration::ZERO, Some(gateway.space_cache().get_or_measure(client))))
 }
 
 /// `max_probe_age` is how old the last check of a replication target may be.
-async fn build_report(
+async fn gather_health_report(
     gateway: &Gateway,
     client: &Client,
     max_probe_age: Duration,
@@ -153,7 +153,7 @@ async fn build_report(
 
 /// Gathers the facts about nodes, disks and groups. Looks up no chunk.
 pub(super) async fn observe_cluster(client: &Client) -> Result<ClusterObservation, S3Error> {
-    let overview = client.overview().await?;
+    let overview = client.fetch_overview().await?;
     let map = overview.map.clone();
     let groups = join_all(map.groups.iter().map(|group| timeout(GROUP_TIMEOUT, observe_group(client, group.id))));
     let newest_map = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
@@ -176,7 +176,7 @@ pub(super) async fn observe_cluster(client: &Client) -> Result<ClusterObservatio
     }
     // By now the nodes may have detected which node failed.
     let overview =
-        if statistics.len() == map.groups.len() { overview } else { client.overview().await.unwrap_or(overview) };
+        if statistics.len() == map.groups.len() { overview } else { client.fetch_overview().await.unwrap_or(overview) };
     let newest_epoch = if let Ok(Ok(Some(map))) = newest_map { Some(map.epoch) } else { None };
     let level = client.level();
     Ok(ClusterObservation {
@@ -237,7 +237,7 @@ impl ClusterObservation {
 async fn query_disk_conditions(client: &Client, map: &ClusterMap) -> HashMap<DiskId, Option<DiskCondition>> {
     let up_disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let queries = up_disks.map(|disk| async move {
-        let service = client.repair_disk(disk.id)?;
+        let service = client.repair_service(disk.id)?;
         Some((disk.id, timeout(DISK_TIMEOUT, service.condition()).await.ok()?.ok()?))
     });
     join_all(queries).await.into_iter().flatten().collect()
@@ -245,7 +245,7 @@ async fn query_disk_conditions(client: &Client, map: &ClusterMap) -> HashMap<Dis
 
 async fn sum_physical_bytes(client: &Client, map: &ClusterMap) -> Option<u64> {
     let queries = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
-        let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
+        let service = client.repair_service(disk.id).filter(|_| client.is_up(disk.id))?;
         timeout(DISK_TIMEOUT, service.chunk_bytes()).await.ok()?.ok()?
     });
     join_all(queries).await.into_iter().try_fold(0u64, |sum, bytes| sum.checked_add(bytes?))

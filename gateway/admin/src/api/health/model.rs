@@ -35,7 +35,7 @@ impl HealthFindings {
 }
 
 /// Returns `count` with the words that agree with it.
-pub(super) fn pluralize(count: u64, singular: &str, plural: &str) -> String {
+pub(super) fn count_with_noun(count: u64, singular: &str, plural: &str) -> String {
     format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
@@ -144,7 +144,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         generation: map.generation.stamp().number.into(),
         level: observation.level.0,
         newest_level: ClusterLevel::NEWEST.0,
-        copies: map.copy_count() as u64,
+        copies: map.achievable_copy_count() as u64,
         failures: layout.failures,
         placement: placement_name(layout).to_owned(),
         redundancy: layout.redundancy.to_string(),
@@ -191,7 +191,7 @@ fn backup_warnings(observation: &ClusterObservation) -> Vec<String> {
     vec![format!(
         "the newest backup is partial: it lacks {} that the cluster had lost; `cairn backup ls DEST --damaged` names \
          the objects",
-        pluralize(lost, "chunk", "chunks")
+        count_with_noun(lost, "chunk", "chunks")
     )]
 }
 
@@ -218,11 +218,12 @@ fn tolerance_evidence(observation: &ClusterObservation) -> ChunkEvidence {
     let unknown = match (suspects.skipped, suspects.unexplained) {
         (0, 0) => observation.unchecked_reason(),
         (0, count) => {
-            Some(format!("repair has yet to verify {} reported as damaged", pluralize(count, "chunk", "chunks")))
+            Some(format!("repair has yet to verify {} reported as damaged", count_with_noun(count, "chunk", "chunks")))
         }
-        (count, _) => {
-            Some(format!("{} repair could not be examined", pluralize(count, "chunk that needs", "chunks that need")))
-        }
+        (count, _) => Some(format!(
+            "{} repair could not be examined",
+            count_with_noun(count, "chunk that needs", "chunks that need")
+        )),
     };
     ChunkEvidence { with_gaps: observation.disks_with_gaps(), weakest_chunk: suspects.weakest, unknown }
 }
@@ -280,7 +281,7 @@ fn space_totals(observation: &ClusterObservation) -> SpaceTotals {
     let add = |sum: u64, group: &GroupEntry| sum.checked_add(observation.statistics.get(&group.id)?.object_bytes);
     let logical_bytes = map.groups.iter().try_fold(0, add);
     let (stored, data) = match map.layout.form_for(u32::MAX) {
-        StorageForm::Copies => (map.copy_count(), 1),
+        StorageForm::Copies => (map.achievable_copy_count(), 1),
         StorageForm::Shards(scheme) => (scheme.width(), scheme.data_shards()),
     };
     let unreduced_bytes = logical_bytes.map(|bytes| bytes.saturating_mul(stored as u64) / data as u64);

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::usage::{MeasuredBytes, SpaceUsage};
 use cairn_storage_api::status::{DiskHeartbeatState, NodeHeartbeatState};
 use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, GroupEntry, NodeId, ReplicaId};
-use cairn_storage_testing::fixtures::{disk, erasure_coded_map};
+use cairn_storage_testing::fixtures::{disk_id, erasure_coded_map};
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn healthy_observation() -> ClusterObservation {
     let mut map = erasure_coded_map();
     map.layout = DataLayout { failures: 2, redundancy: map.layout.redundancy, ..DataLayout::default() };
     map.groups =
-        vec![GroupEntry::new(ROOT_GROUP, (0..5).map(|index| (ReplicaId(index.into()), disk(index))).collect())];
+        vec![GroupEntry::new(ROOT_GROUP, (0..5).map(|index| (ReplicaId(index.into()), disk_id(index))).collect())];
     let map = Arc::new(cairn_storage_balance::with_initial_tables(map));
     let capacity = 100 * GIB;
     let free = 50 * GIB;
@@ -29,7 +29,7 @@ fn healthy_observation() -> ClusterObservation {
         DiskHeartbeatState {
             lives,
             ended,
-            ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk(index), capacity, free)
+            ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk_id(index), capacity, free)
         }
     };
     let id = NodeId(1);
@@ -38,14 +38,14 @@ fn healthy_observation() -> ClusterObservation {
     let node = NodeHeartbeatState { id, up: true, version, epoch: map.epoch, settled_per_minute: 0, disks };
     let report = |index: u8| {
         let space = DiskSpace { file_system: index.into(), capacity, free, reserve: GIB, ..DiskSpace::default() };
-        DiskReport { disk: Some(disk(index)), space: Some(space), ..DiskReport::default() }
+        DiskReport { disk: Some(disk_id(index)), space: Some(space), ..DiskReport::default() }
     };
     let condition =
         |index: u8| DiskCondition { file_system: index.into(), can_punch: true, ..DiskCondition::default() };
     ClusterObservation {
         reports: vec![NodeReport { node: id, disks: (0..6).map(report).collect(), ..NodeReport::default() }],
         statistics: HashMap::from([(ROOT_GROUP, GroupStatistics::default())]),
-        disk_conditions: (0..6).map(|index| (disk(index), Some(condition(index)))).collect(),
+        disk_conditions: (0..6).map(|index| (disk_id(index), Some(condition(index)))).collect(),
         ..ClusterObservation::from_overview(ClusterOverview {
             map,
             nodes: vec![node],
@@ -97,7 +97,9 @@ fn the_tolerance_is_that_of_the_weakest_chunk_disk_or_voter() {
             queue_repairs(observation, 20);
             observation.suspects.weakest = Some(FailureTolerance { disks: 1, ..FailureTolerance::default() });
         },
-        |observation| observation.disk_conditions.get_mut(&disk(5)).unwrap().as_mut().unwrap().has_unqueued_loss = true,
+        |observation| {
+            observation.disk_conditions.get_mut(&disk_id(5)).unwrap().as_mut().unwrap().has_unqueued_loss = true
+        },
         |observation| {
             observation.reports[0].disks[5].work.is_refilling = true;
             observation.overview.nodes[0].disks[5].settled = false;
@@ -139,7 +141,7 @@ fn an_unknown_tolerance_is_not_healthy() {
         |observation| observation.suspects.skipped = 1,
         |observation| observation.suspects.unexplained = 1,
         |observation| observation.reports[0].disks[0].work.incomplete = 1,
-        |observation| drop(observation.disk_conditions.remove(&disk(0))),
+        |observation| drop(observation.disk_conditions.remove(&disk_id(0))),
     ];
     for change in changes {
         let HealthReport { health, condition, tolerance, .. } = report_after(change);
@@ -193,7 +195,7 @@ fn set_disk_state(observation: &mut ClusterObservation, disks: &[usize], state: 
 fn replace_disks(observation: &mut ClusterObservation, dead: &[usize]) {
     let map = Arc::make_mut(&mut observation.overview.map);
     let heartbeat = &mut observation.overview.nodes[0].disks;
-    for id in (6..).map(disk).take(dead.len()) {
+    for id in (6..).map(disk_id).take(dead.len()) {
         map.disks.push(DiskEntry { id, node: NodeId(1), weight: 1, state: DiskState::Active });
         heartbeat.push(DiskHeartbeatState { id, chunks: 0, settled: false, ..heartbeat[0].clone() });
         observation.disk_conditions.insert(id, None);
@@ -209,7 +211,7 @@ fn data_stays_unavailable_when_empty_disks_take_the_slots_of_dead_ones() {
         |layout| {
             *layout = erasure_coded_map().layout;
             // A copy survives, so that only the shards decide.
-            Arc::make_mut(layout.copies.as_mut().unwrap()).rows_mut()[0].slots[0].disk = disk(5);
+            Arc::make_mut(layout.copies.as_mut().unwrap()).rows_mut()[0].slots[0].disk = disk_id(5);
         },
     ];
     for set_layout in layouts {
@@ -278,7 +280,7 @@ fn work_has_its_time_left_or_the_reason_why_it_is_stuck() {
             change(observation);
         });
         let work = status.problems.iter().find(|problem| problem.kind.starts_with("work-")).unwrap();
-        (work.kind.clone(), status.seconds_left, work.cause.contains(&disk(5).to_string()))
+        (work.kind.clone(), status.seconds_left, work.cause.contains(&disk_id(5).to_string()))
     };
     assert_eq!(work_problem(6, |_| {}), ("work-running".to_owned(), Some(90), false));
     assert_eq!(work_problem(0, |_| {}), ("work-stalled".to_owned(), None, false));
@@ -304,7 +306,7 @@ fn a_drain_that_would_leave_too_few_copies_waits_for_the_disks_that_are_out() {
         status.problems.into_iter().find(|problem| problem.kind == "work-blocked")
     };
     let problem = drain_problem(&[3], DiskState::Draining).unwrap();
-    assert!(problem.cause.contains(&format!("The drain waits for disks that are out: {} ", disk(3))), "{problem:?}");
+    assert!(problem.cause.contains(&format!("The drain waits for disks that are out: {} ", disk_id(3))), "{problem:?}");
     assert_eq!(problem.action, "Bring them back, or add a disk.");
     assert_eq!(drain_problem(&[], DiskState::Draining), None);
     assert_eq!(drain_problem(&[2, 3], DiskState::Active), None);
@@ -441,8 +443,8 @@ fn a_backup_or_a_late_voter_blocks_collection_when_space_is_needed() {
         "backup",
         "A running backup",
     );
-    check(&|observation| stop_disks(observation, &[2]), &disk(2).to_string(), "not freed early");
-    check(&|observation| observation.reports[0].lagging.push(lag), &disk(1).to_string(), "not freed early");
+    check(&|observation| stop_disks(observation, &[2]), &disk_id(2).to_string(), "not freed early");
+    check(&|observation| observation.reports[0].lagging.push(lag), &disk_id(1).to_string(), "not freed early");
     let status = report_with_full_disk(usage, |_| {});
     assert!(!problem_kinds(&status).contains(&"collection-blocked"));
     assert_reports(&status, "disk-full", "`cairn gc run --now`");
@@ -461,7 +463,7 @@ fn failing_replication_is_a_problem_of_a_healthy_cluster() {
 fn file_systems_that_are_shared_or_cannot_punch_holes_give_warnings() {
     let status = report_after(|observation| {
         let condition = DiskCondition { path: "/d".to_owned(), file_system: 0, ..DiskCondition::default() };
-        observation.disk_conditions.insert(disk(1), Some(condition));
+        observation.disk_conditions.insert(disk_id(1), Some(condition));
     });
     let [holes, shared] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
     assert!(holes.contains("/d on node 1 cannot punch holes") && shared.contains("/d of node 1 share one file system"));
@@ -494,7 +496,7 @@ fn a_voter_without_space_is_named_and_blocks_collection_only_below_level_7() {
             observation.level = level;
             let lag = LaggingVoter { group: GroupId(1), replica: ReplicaId(1), entries: 9, seconds: 5 };
             let snapshot = Some(SnapshotShortage { bytes: GIB, missing_bytes: 5 << 20, fits_without_state: false });
-            let shortage = SpaceShortage { group: lag.group, replica: lag.replica, disk: disk(1), snapshot };
+            let shortage = SpaceShortage { group: lag.group, replica: lag.replica, disk: disk_id(1), snapshot };
             observation.reports[0].lagging.push(lag);
             observation.reports[0].space_shortages.push(shortage);
         })
@@ -514,7 +516,7 @@ fn a_voter_without_space_counts_neither_toward_the_tolerance_nor_toward_a_majori
     use cairn_storage_api::cluster::report::SpaceShortage;
 
     let fill_first_voter = |observation: &mut ClusterObservation| {
-        let shortage = SpaceShortage { group: ROOT_GROUP, replica: ReplicaId(0), disk: disk(0), snapshot: None };
+        let shortage = SpaceShortage { group: ROOT_GROUP, replica: ReplicaId(0), disk: disk_id(0), snapshot: None };
         observation.reports[0].space_shortages.push(shortage);
     };
     assert_eq!(report_after(fill_first_voter).tolerance.disks, 1);

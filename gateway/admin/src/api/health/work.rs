@@ -6,7 +6,7 @@ use cairn_storage_api::cluster::space::SpaceByDisk;
 use cairn_storage_base::types::{DiskEntry, DiskState};
 
 use super::ClusterObservation;
-use super::model::{HealthFindings, pluralize};
+use super::model::{HealthFindings, count_with_noun};
 use crate::api::cluster::layout::RowCounts;
 
 pub(super) struct WorkProgress {
@@ -38,12 +38,12 @@ pub(super) fn evaluate_background_work(
 
     let mut parts = Vec::new();
     parts.extend(
-        (repairs > 0).then(|| format!("{} too few copies or shards", pluralize(repairs, "chunk has", "chunks have"))),
+        (repairs > 0)
+            .then(|| format!("{} too few copies or shards", count_with_noun(repairs, "chunk has", "chunks have"))),
     );
-    parts
-        .extend((misplaced > 0).then(|| {
-            format!("{} to be checked, moved or converted", pluralize(misplaced, "piece has", "pieces have"))
-        }));
+    parts.extend((misplaced > 0).then(|| {
+        format!("{} to be checked, moved or converted", count_with_noun(misplaced, "piece has", "pieces have"))
+    }));
     if parts.is_empty() && (rows.is_moving() || conversion.is_some()) {
         parts.push("Ranges of chunks have to be moved or converted".to_owned());
     }
@@ -86,7 +86,7 @@ pub(super) fn evaluate_background_work(
 
 fn conversion_progress(observation: &ClusterObservation) -> Option<ConversionProgress> {
     let layout = &observation.overview.map.layout;
-    let pieces_left: u64 = observation.disk_work().map(|(_, work)| work.converting).sum();
+    let pieces_left: u64 = observation.unfinished_disk_work().map(|(_, work)| work.converting).sum();
     let retiring: Vec<String> = layout.retiring.iter().map(|shards| shards.scheme.to_string()).collect();
     let to = layout.form_for(u32::MAX).to_string();
     (pieces_left > 0 || !retiring.is_empty()).then_some(ConversionProgress { to, retiring, pieces_left })
@@ -122,7 +122,7 @@ fn find_obstacle(
         return Some((format!("Some of that waits for disks that are down: {down}."), action));
     }
     let map = &observation.overview.map;
-    let lacks_copies = map.copy_count() < map.layout.target_copy_count()
+    let lacks_copies = map.achievable_copy_count() < map.layout.target_copy_count()
         && observation.member_disks().any(|disk| disk.state == DiskState::Draining);
     if let Some(out) = disk_names_where(&|disk| lacks_copies && disk.state == DiskState::Out) {
         return Some((format!("The drain waits for disks that are out: {out}."), "Bring them back, or add a disk."));

@@ -79,13 +79,13 @@ pub(crate) async fn authorize_identity_change(
     if request.caller.is_root() {
         let table = if is_about_key { load_user_table(gateway, pass).await? } else { UserTable::default() };
         request.trail.record_command_subjects(&table, command);
-        let caller = current_caller(gateway, request, None).await?;
+        let caller = reload_caller(gateway, request, None).await?;
         return authorize_admin_action_as(gateway, request, &caller, None).map(drop);
     }
     let _permit = iam::acquire_user_table_permit().await?;
     let table = load_user_table(gateway, pass).await?;
     request.trail.record_command_subjects(&table, command);
-    let caller = current_caller(gateway, request, Some(&table)).await?;
+    let caller = reload_caller(gateway, request, Some(&table)).await?;
     authorize_admin_action_as(gateway, request, &caller, required_admin_action(request))?;
     if let RootCommand::SetSecret { access_key, .. } = command
         && table.users.iter().any(|user| user.access_key == *access_key)
@@ -94,7 +94,7 @@ pub(crate) async fn authorize_identity_change(
         authorize_admin_action_as(gateway, request, &caller, Some("admin:CreateUser")).map_err(
             |error| match error.code {
                 Code::AccessDenied => {
-                    S3Error::with(error.code, "Replacing the secret of a first key needs admin:CreateUser.")
+                    S3Error::with_message(error.code, "Replacing the secret of a first key needs admin:CreateUser.")
                 }
                 _ => error,
             },
@@ -105,14 +105,14 @@ pub(crate) async fn authorize_identity_change(
 
 /// Returns the caller's current identity. It is built from `table`, unless there is no table or the caller uses
 /// temporary credentials, in which case it comes from the refreshed user cache.
-async fn current_caller(
+async fn reload_caller(
     gateway: &Gateway,
     request: &GatewayRequest,
     table: Option<&UserTable>,
 ) -> Result<Caller, S3Error> {
     let Some(signer) = request.caller.credentials() else { return Ok(request.caller.clone()) };
     let caller = if let Some(table) = table.filter(|_| signer.token.is_none()) {
-        iam::current_identity(table, &request.caller, &signer.access_key).map(Caller::new)
+        iam::identity_if_key_usable(table, &request.caller, &signer.access_key).map(Caller::new)
     } else {
         gateway.refresh_users().await;
         Some(resolve_signer(signer, gateway).await?.caller.clone())

@@ -3,7 +3,7 @@
 use cairn_gateway_admin_types::identities::{DeclaredKey, NewUser, SecretKeyText, SecretProof, VerifyKeyResponse};
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_core::identity::{NO_OWN_BUCKETS_KEY_PREFIX, find_key_owner, new_policy_only_id};
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::extract::PathParams;
@@ -27,7 +27,7 @@ pub(super) async fn add_application(PathParams([name]): PathParams<1>, editor: I
 }
 
 async fn add_keyless_user(name: String, id: UserId, editor: IdentityEditor) -> HandlerResult {
-    let mut user = new_user(NewUser { name, ..NewUser::default() })?;
+    let mut user = new_user_with_random_keys(NewUser { name, ..NewUser::default() })?;
     (user.id, user.access_key) = (id, format!("{NO_OWN_BUCKETS_KEY_PREFIX}{id}"));
     editor.authorize_and_apply(RootCommand::AddUser { user }).await
 }
@@ -38,17 +38,19 @@ pub(super) async fn declare_key(PathParams([access_key]): PathParams<1>, mut edi
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);
     if !(3..=MAX_IDENTITY_NAME_LEN).contains(&access_key.len()) || !access_key.bytes().all(is_allowed) {
         let message = "An access key must consist of 3 to 128 letters, digits and -_.@+= characters.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     if !(8..=MAX_IDENTITY_NAME_LEN).contains(&secret_key.len()) || secret_key.chars().any(char::is_control) {
         let message = "A secret key must have 8 to 128 bytes, and no control characters.";
-        return Err(S3Error::with(Code::InvalidArgument, message));
+        return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     let table = editor.load_user_table().await?;
     let user = table.users.iter().find(|candidate| candidate.name == user).ok_or(Code::NoSuchUser)?.id;
     let command = match find_key_owner(&table, &access_key).map(|owner| owner.id) {
         Some(owner) if owner == user => RootCommand::SetSecret { access_key, secret_key },
-        Some(_) => return Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
+        Some(_) => {
+            return Err(S3Error::with_message(Code::EntityAlreadyExists, "The access key belongs to another user."));
+        }
         None => RootCommand::AddKey { key: AccessKey::new(user, access_key, secret_key, now_ms()) },
     };
     drop(table);
@@ -64,8 +66,8 @@ pub(super) async fn verify_secret(
 ) -> HandlerResult {
     // The parser's message is not passed on, because it may quote a secret.
     let message = "The body must be JSON with the string fields \"salt\" and \"sha256\".";
-    let proof: SecretProof = serde_json::from_slice(&request.read_document(&gateway).await?)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, message))?;
+    let proof: SecretProof = serde_json::from_slice(&request.read_verified_body(&gateway).await?)
+        .map_err(|_| S3Error::with_message(Code::InvalidArgument, message))?;
     let table = load_user_table(&gateway, pass).await?;
     let access_key = key.as_str();
     request.trail.record_key_and_owner(&table, access_key);

@@ -44,13 +44,13 @@ impl IdentityEditor {
     }
 
     pub(super) async fn read_body(&mut self) -> Result<RequestDocument, S3Error> {
-        self.request.read_document(&self.gateway).await
+        self.request.read_verified_body(&self.gateway).await
     }
 
     /// Parses the body, or fails with `error_message`. The parser's message is not passed on, because it may quote a secret.
     pub(super) async fn read_json<T: DeserializeOwned>(&mut self, error_message: &str) -> Result<T, S3Error> {
         serde_json::from_slice(&self.read_body().await?)
-            .map_err(|_| S3Error::with(Code::InvalidArgument, error_message))
+            .map_err(|_| S3Error::with_message(Code::InvalidArgument, error_message))
     }
 
     /// Checks and applies a command. The result is 204, unless the root group rejects the command.

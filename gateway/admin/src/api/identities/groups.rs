@@ -11,7 +11,7 @@ use cairn_storage_api::meta::record::IamEntityKind;
 use super::editor::IdentityEditor;
 
 /// Creates a group, unless it exists.
-pub(super) async fn add_group(PathParams([name]): PathParams<1>, editor: IdentityEditor) -> HandlerResult {
+pub(super) async fn add_group_if_missing(PathParams([name]): PathParams<1>, editor: IdentityEditor) -> HandlerResult {
     match editor.authorize_and_apply(RootCommand::PutGroup { name: validate_entity_name(&name)? }).await {
         Err(error) if error.code == Code::EntityAlreadyExists => Ok(no_content()),
         reply => reply,

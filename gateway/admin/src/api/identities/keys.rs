@@ -5,7 +5,7 @@ use cairn_gateway_core::identity::new_user::generate_key_pair;
 use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_core::routing::extract::PathParams;
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
-use cairn_gateway_iam::identities::{first_key_error, parse_expiry, validate_policy};
+use cairn_gateway_iam::identities::{first_key_error, parse_expiry, validated_policy_text};
 use cairn_gateway_policy::PolicyKind;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
@@ -18,7 +18,8 @@ use super::views;
 pub(super) async fn add_key(PathParams([name]): PathParams<1>, mut editor: IdentityEditor) -> JsonResult<CreatedKey> {
     let fields = read_key_fields(&mut editor).await?;
     let expires_ms = parse_expiry(fields.expires.as_deref())?;
-    let policy = fields.policy.map(|policy| validate_policy(policy.as_bytes(), PolicyKind::Session)).transpose()?;
+    let policy =
+        fields.policy.map(|policy| validated_policy_text(policy.as_bytes(), PolicyKind::Session)).transpose()?;
     let table = editor.load_user_table().await?;
     let user = table.users.iter().find(|user| user.name == name).ok_or(Code::NoSuchUser)?;
     let (access_key, secret_key) = generate_key_pair();
@@ -38,7 +39,7 @@ pub(super) async fn update_key(PathParams([access_key]): PathParams<1>, mut edit
     let policy = match policy.as_deref() {
         None => None,
         Some("") => Some(None),
-        Some(text) => Some(Some(validate_policy(text.as_bytes(), PolicyKind::Session)?)),
+        Some(text) => Some(Some(validated_policy_text(text.as_bytes(), PolicyKind::Session)?)),
     };
     change_additional_key(&editor, access_key, AccessKeyChange { disabled: None, expires_ms, policy, description })
         .await
@@ -59,9 +60,10 @@ pub(super) async fn replace_secret(
     let (_, secret_key) = generate_key_pair();
     let command = RootCommand::SetSecret { access_key: access_key.clone(), secret_key: secret_key.clone() };
     editor.authorize_and_apply(command).await.map_err(|error| match error.code {
-        Code::InvalidArgument => {
-            S3Error::with(error.code, "The secret of root's first key can only be set with CAIRN_ROOT_SECRET_KEY.")
-        }
+        Code::InvalidArgument => S3Error::with_message(
+            error.code,
+            "The secret of root's first key can only be set with CAIRN_ROOT_SECRET_KEY.",
+        ),
         _ => error,
     })?;
     Ok(SortedJson(KeyPair { access_key, secret_key: SecretKeyText(secret_key) }))
@@ -82,5 +84,5 @@ async fn read_key_fields(editor: &mut IdentityEditor) -> Result<AccessKeyFields,
     let document = editor.read_body().await?;
     let parsed = if document.is_empty() { Ok(AccessKeyFields::default()) } else { serde_json::from_slice(&document) };
     let message = "The body must be JSON with the optional string fields \"description\", \"expires\" and \"policy\".";
-    parsed.map_err(|_| S3Error::with(Code::InvalidArgument, message))
+    parsed.map_err(|_| S3Error::with_message(Code::InvalidArgument, message))
 }

@@ -45,7 +45,7 @@ pub(super) fn routes() -> RouterBuilder {
         .bind(ROUTES.group, async |CurrentUsers(table), PathParams([name])| {
             views::describe_group(&table, &name).map(SortedJson)
         })
-        .bind(ROUTES.add_group, groups::add_group)
+        .bind(ROUTES.add_group, groups::add_group_if_missing)
         .bind(ROUTES.rename_group, groups::rename_group)
         .bind(ROUTES.switch_group, groups::enable_or_disable_group)
         .bind(ROUTES.remove_group, groups::remove_group)

@@ -2,7 +2,9 @@
 
 use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_core::routing::extract::PathParams;
-use cairn_gateway_iam::identities::{builtin_policy_text, validate_entity_name, validate_policy, validate_policy_name};
+use cairn_gateway_iam::identities::{
+    builtin_policy_text, validate_entity_name, validate_policy_name, validated_policy_text,
+};
 use cairn_gateway_policy::{PolicyKind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
@@ -14,15 +16,15 @@ pub(super) async fn put_policy(PathParams([name]): PathParams<1>, mut editor: Id
     let name = validate_policy_name(&name)?;
     if is_built_in(&editor, &name).await? {
         let message = "A policy with this name is built in; choose another name.";
-        return Err(S3Error::with(Code::EntityAlreadyExists, message));
+        return Err(S3Error::with_message(Code::EntityAlreadyExists, message));
     }
-    let text = validate_policy(&editor.read_body().await?, PolicyKind::Identity)?;
+    let text = validated_policy_text(&editor.read_body().await?, PolicyKind::Identity)?;
     editor.authorize_and_apply(RootCommand::PutPolicy { name, text }).await
 }
 
 pub(super) async fn remove_policy(PathParams([name]): PathParams<1>, editor: IdentityEditor) -> HandlerResult {
     if is_built_in(&editor, &name).await? {
-        return Err(S3Error::with(Code::InvalidArgument, "The policy is built in and cannot be deleted."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The policy is built in and cannot be deleted."));
     }
     editor.authorize_and_apply(RootCommand::RemovePolicy { name }).await
 }
@@ -47,7 +49,7 @@ pub(super) async fn put_inline(
     mut editor: IdentityEditor,
 ) -> HandlerResult {
     let policy = validate_entity_name(&policy)?;
-    let text = validate_policy(&editor.read_body().await?, PolicyKind::Identity)?;
+    let text = validated_policy_text(&editor.read_body().await?, PolicyKind::Identity)?;
     editor
         .authorize_and_apply(RootCommand::SetInline {
             holder: parse_holder(&kind, name),

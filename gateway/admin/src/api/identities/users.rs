@@ -1,7 +1,7 @@
 //! The handlers for users.
 
 use cairn_gateway_admin_types::identities::{CreatedUser, KeyPair, SecretKeyText, UserList};
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_core::identity::own_buckets_need_policy;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams};
@@ -27,7 +27,7 @@ pub(super) async fn add_user(
     AuthorizedClient(client): AuthorizedClient,
     mut editor: IdentityEditor,
 ) -> JsonResult<CreatedUser> {
-    let user = new_user(editor.read_json("The body must be JSON: {\"name\": \"...\"}.").await?)?;
+    let user = new_user_with_random_keys(editor.read_json("The body must be JSON: {\"name\": \"...\"}.").await?)?;
     editor.authorize_and_apply(RootCommand::AddUser { user: user.clone() }).await.map_err(|error| {
         match error.code {
             Code::EntityAlreadyExists => Code::UserAlreadyExists.into(),
@@ -57,7 +57,7 @@ pub(super) async fn remove_user(PathParams([name]): PathParams<1>, editor: Ident
         return Err(Code::MethodNotAllowed.into());
     }
     editor.authorize_and_apply(RootCommand::RemoveUser { name }).await.map_err(|error| match error.code {
-        Code::InvalidArgument => S3Error::with(Code::AccessDenied, "The root user cannot be removed."),
+        Code::InvalidArgument => S3Error::with_message(Code::AccessDenied, "The root user cannot be removed."),
         _ => error,
     })
 }

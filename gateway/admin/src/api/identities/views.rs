@@ -111,15 +111,17 @@ fn render_stored_policy(policy: &NamedPolicy) -> PolicyDetails {
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_admin_types::call::encode_body;
+    use cairn_gateway_admin_types::call::to_sorted_json;
     use cairn_gateway_admin_types::identities::NewUser;
 
     #[test]
     fn a_list_has_no_secrets() {
-        let user =
-            cairn_gateway_core::identity::new_user::new_user(NewUser { name: "anna".to_owned(), ..NewUser::default() })
-                .unwrap();
-        let json = encode_body(&super::summarize_user(&user));
+        let user = cairn_gateway_core::identity::new_user::new_user_with_random_keys(NewUser {
+            name: "anna".to_owned(),
+            ..NewUser::default()
+        })
+        .unwrap();
+        let json = to_sorted_json(&super::summarize_user(&user));
         assert!(json.contains(&user.access_key) && !json.contains(&user.secret_key));
     }
 }

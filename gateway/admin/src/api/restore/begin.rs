@@ -29,10 +29,10 @@ pub async fn begin_bucket_restore(
     request: BeginRestoreRequest,
 ) -> Result<BeginRestoreResponse, S3Error> {
     if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
+        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
     }
     if request.source.len() > MAX_SOURCE_LEN {
-        return Err(S3Error::with(Code::InvalidArgument, "The description of the source is too long."));
+        return Err(S3Error::with_message(Code::InvalidArgument, "The description of the source is too long."));
     }
     if let Some(entry) = gateway.read_directory_entry(pass, name).await? {
         match RestoringBucket::load(gateway, pass, entry.clone()).await? {
@@ -58,7 +58,7 @@ async fn resume_restore(
             "The bucket {name} has an unfinished restore of {source}. Repeat that restore with --backup, or give it \
              up with --abandon."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, message));
+        return Err(S3Error::with_message(Code::InvalidBucketState, message));
     }
     if let RestoreOwner::Named(user) = &request.owner
         && resolve_owner(target.gateway, &request.owner, root).await? != target.entry.owner
@@ -68,7 +68,7 @@ async fn resume_restore(
             "The unfinished restore of the bucket {name} gave it another owner than {user}. Repeat the restore without \
              --owner, or give it up with --abandon and delete the bucket."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, message));
+        return Err(S3Error::with_message(Code::InvalidBucketState, message));
     }
     if target.entry.state == DirectoryState::Creating {
         activate_bucket(target.gateway, pass, &target.entry).await?;
@@ -99,7 +99,7 @@ async fn create_restore_bucket(
         .as_ref()
         .map_or_else(|| Ok(cluster_keyring.clone()), |key| key::keyring_with_wrapped_key(cluster_keyring, key));
     let unsealing_keyring = unsealing_keyring.map_err(|error| {
-        S3Error::with(Code::InvalidArgument, format!("The backup's master key cannot be unwrapped: {error}."))
+        S3Error::with_message(Code::InvalidArgument, format!("The backup's master key cannot be unwrapped: {error}."))
     })?;
     // Find every reason to refuse before the name is reserved.
     initial_settings(&request, &unsealing_keyring, cluster_keyring, request.id)?;
@@ -141,7 +141,12 @@ fn initial_settings(
             BucketSetting::Keys => inherit_bucket_keys(unsealing_keyring, request.id, value, sealing_keyring, id)
                 .map_err(inherit_error_to_s3)?,
             _ if SettingRestorePhase::for_setting(*setting) == SettingRestorePhase::AtBegin => value.clone(),
-            _ => return Err(S3Error::with(Code::InvalidArgument, "A restore cannot begin with one of the settings.")),
+            _ => {
+                return Err(S3Error::with_message(
+                    Code::InvalidArgument,
+                    "A restore cannot begin with one of the settings.",
+                ));
+            }
         };
         settings.push((*setting, value));
     }
@@ -154,7 +159,7 @@ fn inherit_error_to_s3(error: InheritKeysError) -> S3Error {
         "The bucket's encryption keys cannot be opened: {cause}. Add the master key that the cluster had at the time \
          of the backup after this cluster's master keys, and restart its servers and gateways."
     );
-    S3Error::with(Code::InvalidRequest, message)
+    S3Error::with_message(Code::InvalidRequest, message)
 }
 
 async fn resolve_owner(gateway: &Gateway, owner: &RestoreOwner, root: UserId) -> Result<UserId, S3Error> {
@@ -170,7 +175,7 @@ async fn resolve_owner(gateway: &Gateway, owner: &RestoreOwner, root: UserId) ->
             None => format!("There is no user {name}."),
         },
     };
-    Err(S3Error::with(Code::NoSuchEntity, message))
+    Err(S3Error::with_message(Code::NoSuchEntity, message))
 }
 
 /// Prefers the bucket's former group, in which chunks that the cluster still has are not stored a second time.
@@ -205,5 +210,5 @@ async fn activate_bucket(gateway: &Gateway, pass: AuthorizedPass, entry: &Direct
 
 fn bucket_exists_error(name: &str) -> S3Error {
     let message = format!("The bucket {name} exists. Delete it first, or restore under another name with --as.");
-    S3Error::with(Code::BucketAlreadyExists, message)
+    S3Error::with_message(Code::BucketAlreadyExists, message)
 }

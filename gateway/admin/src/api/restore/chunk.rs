@@ -5,7 +5,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_maintenance::restore::cluster::parse_hash;
 use cairn_gateway_protocol::body::body_read_error;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, GroupId};
@@ -21,20 +21,20 @@ pub async fn store_backup_chunk(
     hash: &str,
 ) -> Result<(), S3Error> {
     let client = gateway.client(pass);
-    let group = parse_group(client, group)?;
+    let group = parse_existing_group(client, group)?;
     let id = ChunkId { group, hash: parse_hash(hash)? };
     let len = request.headers.get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
     let len = len.ok_or(Code::MissingContentLength)?;
     let bytes = request.body.into_body().into_data_stream().map_err(|error| body_read_error(&error));
     if !gateway.data_path().restore_chunk(id, len, bytes).await? {
         let repair = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-        client.submit(group, repair).await?.map_err(unexpected_rejection)?;
+        client.submit(group, repair).await?.map_err(log_unexpected_rejection)?;
     }
     Ok(restore::stop_awaiting_chunks(client, group, vec![id.hash]).await?)
 }
 
-pub(super) fn parse_group(client: &Client, text: &str) -> Result<GroupId, S3Error> {
+pub(super) fn parse_existing_group(client: &Client, text: &str) -> Result<GroupId, S3Error> {
     let exists = |group: &GroupId| client.map().metadata_groups().any(|other| other == *group);
     let group = text.parse().ok().map(GroupId).filter(exists);
-    group.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cluster has no such metadata group."))
+    group.ok_or_else(|| S3Error::with_message(Code::InvalidArgument, "The cluster has no such metadata group."))
 }

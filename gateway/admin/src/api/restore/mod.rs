@@ -28,7 +28,7 @@ pub(super) fn routes() -> RouterBuilder {
         .bind(ROUTES.check_restore, check_chunks)
         .bind(ROUTES.end_restore, end_cluster_restore)
         .bind(ROUTES.restore_key, agree_on_key)
-        .bind(ROUTES.begin_restore, begin_bucket)
+        .bind(ROUTES.begin_restore, handle_begin_bucket_restore)
         .bind(ROUTES.restore_step, apply_step)
         .bind(ROUTES.abandon_restore, abandon_bucket_restore)
         .layer(from_fn(require_level))
@@ -36,7 +36,7 @@ pub(super) fn routes() -> RouterBuilder {
 
 async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> HandlerResult {
     let level_check = gateway.cluster_level().require(ClusterLevel::V4, "Restoring from a backup");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))?;
     Ok(next.run(request).await)
 }
 
@@ -55,12 +55,12 @@ async fn check_chunks(
     PathParams([group]): PathParams<1>,
     QueryParams(query): QueryParams,
 ) -> HandlerResult {
-    let group = chunk::parse_group(&client, &group)?;
-    cluster::check_chunks(&client, group, query.get("after"), query.has("repair")).await.map(json_response)
+    let group = chunk::parse_existing_group(&client, &group)?;
+    cluster::fsck_chunk_page(&client, group, query.get("after"), query.has("repair")).await.map(json_response)
 }
 
 async fn end_cluster_restore(AuthorizedClient(client): AuthorizedClient) -> HandlerResult {
-    cluster::end_restore(&client).await.map(|()| json_response(EmptyResponse {}))
+    cluster::clear_unfinished_restore(&client).await.map(|()| json_response(EmptyResponse {}))
 }
 
 async fn agree_on_key(_: AuthorizedPass, gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
@@ -68,7 +68,7 @@ async fn agree_on_key(_: AuthorizedPass, gateway: Gateway, mut request: GatewayR
         .map(json_response)
 }
 
-async fn begin_bucket(
+async fn handle_begin_bucket_restore(
     gateway: Gateway,
     pass: AuthorizedPass,
     PathParams([name]): PathParams<1>,
@@ -88,7 +88,7 @@ async fn apply_step(
     request.trail.record_bucket_and_key(&name, "");
     let wire::RestoreStepRequest { run, step } = read_wire_body(&gateway, &mut request).await?;
     Box::pin(steps::apply_restore_step(
-        RestoringBucket::find(&gateway, pass, &name).await?.require_current_run(run)?,
+        RestoringBucket::load_by_name(&gateway, pass, &name).await?.require_current_run(run)?,
         step,
     ))
     .await
@@ -101,7 +101,7 @@ async fn abandon_bucket_restore(
     request: GatewayRequest,
 ) -> HandlerResult {
     request.trail.record_bucket_and_key(&name, "");
-    RestoringBucket::find(&gateway, pass, &name).await?.open_to_requests().await?;
+    RestoringBucket::load_by_name(&gateway, pass, &name).await?.open_to_requests().await?;
     tracing::warn!(bucket = name, "the restore of a bucket was abandoned");
     Ok(json_response(EmptyResponse {}))
 }
@@ -109,6 +109,6 @@ async fn abandon_bucket_restore(
 async fn read_wire_body<T: DeserializeOwned>(gateway: &Gateway, request: &mut GatewayRequest) -> Result<T, S3Error> {
     request.document_len = wire::MAX_RESTORE_REQUEST_LEN;
     let message = "The request body cannot be decoded. Run `cairn restore` of the same release as the server.";
-    wire::decode_request(&request.read_document(gateway).await?)
-        .ok_or_else(|| S3Error::with(Code::InvalidArgument, message))
+    wire::decode_request(&request.read_verified_body(gateway).await?)
+        .ok_or_else(|| S3Error::with_message(Code::InvalidArgument, message))
 }

@@ -47,7 +47,9 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
             return Ok(json_response(counts.try_collect::<Vec<_>>().await?));
         }
         BucketRestoreStep::Put { key, record, content } => {
-            return Ok(json_response(put_version(&target, RestoreVersion { key, record: *record, content }).await?));
+            return Ok(json_response(
+                put_version_with_original_time(&target, RestoreVersion { key, record: *record, content }).await?,
+            ));
         }
         BucketRestoreStep::PutMany { versions } if versions.len() <= MAX_KEYS_PER_STEP => {
             put_versions(&target, versions).await?
@@ -118,14 +120,14 @@ async fn put_versions(target: &RestoringBucket<'_>, versions: Vec<RestoreVersion
     }
     let puts = stream::iter(keys.into_values()).map(|versions| async move {
         for version in versions {
-            Box::pin(put_version(target, version)).await?;
+            Box::pin(put_version_with_original_time(target, version)).await?;
         }
         Ok::<(), S3Error>(())
     });
     puts.buffer_unordered(CONCURRENT_PUTS).try_collect().await
 }
 
-async fn put_version(
+async fn put_version_with_original_time(
     target: &RestoringBucket<'_>,
     RestoreVersion { key, record, content }: RestoreVersion,
 ) -> Result<VersionId, S3Error> {
@@ -148,7 +150,7 @@ async fn write_version(
         RestoreContent::DeleteMarker => return put_delete_marker(target, key, owner).await,
         RestoreContent::Whole(data) => {
             let attributes = strip_cluster_labels(attributes);
-            let (body, touched_at) = prepare_body(target, data).await?;
+            let (body, touched_at) = build_body_and_touch_chunks(target, data).await?;
             let command = || commands::PutObject {
                 bucket,
                 key: key.to_owned(),
@@ -242,7 +244,7 @@ async fn put_part(
     ObjectPart { number, size, checksum }: ObjectPart,
     data: RestoreData,
 ) -> Result<CompletedPartRef, S3Error> {
-    let (body, touched_at) = prepare_body(target, data).await?;
+    let (body, touched_at) = build_body_and_touch_chunks(target, data).await?;
     let id = if let NewBody::Chunks { id, .. } = &body { *id } else { ManifestId::random() };
     let command = || Command::PutPart {
         bucket: target.entry.id,
@@ -267,7 +269,7 @@ async fn put_annotation(
     VersionRecord { size, etag, checksum, attributes, .. }: VersionRecord,
     data: RestoreData,
 ) -> Result<(), S3Error> {
-    let (body, touched_at) = prepare_body(target, data).await?;
+    let (body, touched_at) = build_body_and_touch_chunks(target, data).await?;
     let command = || {
         let checksum = checksum.clone();
         let attributes = attributes.clone();
@@ -282,7 +284,7 @@ async fn put_annotation(
             bypass: false,
         }
     };
-    match target.try_submit(command).await? {
+    match target.submit_enlarging_share(command).await? {
         // A lock forbids only replacing an annotation, so an earlier run has written this one.
         Ok(_) | Err(Rejection::Locked) => Ok(()),
         Err(rejection) => Err(restore_rejection_to_s3(rejection)),
@@ -312,7 +314,10 @@ async fn finish_restore(
 
 /// Returns the body for a command. Chunks are looked up and protected from garbage collection, so that no version can
 /// refer to a chunk that the cluster does not have.
-async fn prepare_body(target: &RestoringBucket<'_>, data: RestoreData) -> Result<(NewBody, AgeTimer), S3Error> {
+async fn build_body_and_touch_chunks(
+    target: &RestoringBucket<'_>,
+    data: RestoreData,
+) -> Result<(NewBody, AgeTimer), S3Error> {
     let id = ManifestId::random();
     let mut body = match data {
         RestoreData::Empty => NewBody::Empty,

@@ -61,14 +61,15 @@ pub struct RestoringBucket<'a> {
 
 impl<'a> RestoringBucket<'a> {
     /// Returns the unfinished bucket with this name.
-    pub async fn find(gateway: &'a Gateway, pass: AuthorizedPass, name: &str) -> Result<Self, S3Error> {
+    pub async fn load_by_name(gateway: &'a Gateway, pass: AuthorizedPass, name: &str) -> Result<Self, S3Error> {
         let entry = gateway.read_directory_entry(pass, name).await?.ok_or_else(|| no_such_bucket(name))?;
         match Self::load(gateway, pass, entry).await? {
             RestoreLookup::Restoring(target) => Ok(*target),
             RestoreLookup::Absent => Err(no_such_bucket(name)),
-            RestoreLookup::NotRestoring => {
-                Err(S3Error::with(Code::InvalidBucketState, format!("The bucket {name} has no unfinished restore.")))
-            }
+            RestoreLookup::NotRestoring => Err(S3Error::with_message(
+                Code::InvalidBucketState,
+                format!("The bucket {name} has no unfinished restore."),
+            )),
         }
     }
 
@@ -91,7 +92,7 @@ impl<'a> RestoringBucket<'a> {
     /// Checks that no later run has taken over.
     pub fn require_current_run(self, run: u32) -> Result<Self, S3Error> {
         let message = "Another `cairn restore` has taken over the restore of this bucket.";
-        if self.progress.run == run { Ok(self) } else { Err(S3Error::with(Code::InvalidBucketState, message)) }
+        if self.progress.run == run { Ok(self) } else { Err(S3Error::with_message(Code::InvalidBucketState, message)) }
     }
 
     pub async fn query<Q: TypedQuery>(&self, query: Q) -> Result<Q::Response, S3Error> {
@@ -99,7 +100,7 @@ impl<'a> RestoringBucket<'a> {
     }
 
     /// Sends a command, and enlarges the group's share of the owner's quota if the command needs that.
-    pub async fn try_submit<C: TypedCommand>(
+    pub async fn submit_enlarging_share<C: TypedCommand>(
         &self,
         command: impl Fn() -> C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
@@ -117,9 +118,9 @@ impl<'a> RestoringBucket<'a> {
         Err(Code::SlowDown.into())
     }
 
-    /// Like [`Self::try_submit`], for a command whose rejection is an error.
+    /// Like [`Self::submit_enlarging_share`], for a command whose rejection is an error.
     pub async fn submit<C: TypedCommand>(&self, command: impl Fn() -> C) -> Result<C::Response, S3Error> {
-        self.try_submit(command).await?.map_err(restore_rejection_to_s3)
+        self.submit_enlarging_share(command).await?.map_err(restore_rejection_to_s3)
     }
 
     pub async fn set_setting(&mut self, setting: BucketSetting, value: Option<Bytes>) -> Result<(), S3Error> {
@@ -163,13 +164,15 @@ impl<'a> RestoringBucket<'a> {
 /// Converts a rejection into an error. Those that a new run can overcome are `ServiceUnavailable`.
 pub fn restore_rejection_to_s3(rejection: Rejection) -> S3Error {
     match rejection {
-        Rejection::QuotaExceeded => {
-            S3Error::with(Code::QuotaExceeded, "The bucket does not fit the quota of its owner; see `cairn quota`.")
-        }
-        Rejection::SettingsChanged | Rejection::TouchTooOld | Rejection::OperationTooOld => {
-            S3Error::with(Code::ServiceUnavailable, format!("A step of the restore must be repeated: {rejection}."))
-        }
-        _ => S3Error::with(Code::InvalidRequest, format!("A step of the restore was rejected: {rejection}.")),
+        Rejection::QuotaExceeded => S3Error::with_message(
+            Code::QuotaExceeded,
+            "The bucket does not fit the quota of its owner; see `cairn quota`.",
+        ),
+        Rejection::SettingsChanged | Rejection::TouchTooOld | Rejection::OperationTooOld => S3Error::with_message(
+            Code::ServiceUnavailable,
+            format!("A step of the restore must be repeated: {rejection}."),
+        ),
+        _ => S3Error::with_message(Code::InvalidRequest, format!("A step of the restore was rejected: {rejection}.")),
     }
 }
 

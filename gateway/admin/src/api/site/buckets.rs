@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::call::to_sorted_json;
 use cairn_gateway_admin_types::site::{BucketCopy, SiteBucket};
 use cairn_gateway_core::bucket::grants::{GrantScope, ObjectGrant, ObjectGrants};
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::acl::{Acl, AclPermission, Grantee};
 use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_protocol::bucket_settings::describe_setting;
+use cairn_gateway_protocol::bucket_settings::setting_names;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::query::ListFrom;
@@ -95,12 +95,9 @@ pub(super) async fn export_bucket(
     });
     let left_out =
         settings.values.iter().filter(|(setting, _)| standby_treatment(*setting) == StandbyTreatment::LeftOut);
-    let left_out = left_out.map(|(setting, _)| describe_setting(*setting).name).chain(has_history.then_some("history"));
+    let left_out = left_out.map(|(setting, _)| setting_names(*setting).name).chain(has_history.then_some("history"));
     let export_entry = |setting| {
-        Some((
-            describe_setting(setting).name.to_owned(),
-            export_setting(setting, settings.get(setting)?, users, owner)?,
-        ))
+        Some((setting_names(setting).name.to_owned(), export_setting(setting, settings.get(setting)?, users, owner)?))
     };
     let rules =
         settings.get(BucketSetting::Replication).and_then(|value| ReplicationConfig::decode(value)).unwrap_or_default();
@@ -146,12 +143,13 @@ fn export_setting(setting: BucketSetting, value: &Bytes, users: &[UserRecord], o
                 Grantee::User(id) => Some((user_name_by_id(users, id)?, permission)),
                 group => Some((group.uri()?, permission)),
             };
-            let list: Vec<_> = Acl::decode(Some(value), owner).0.into_iter().filter_map(with_name).collect();
-            (list != [(user_name_by_id(users, owner)?, AclPermission::FullControl)]).then(|| encode_body(&list))
+            let list: Vec<_> =
+                Acl::decode_or_owner_only(Some(value), owner).0.into_iter().filter_map(with_name).collect();
+            (list != [(user_name_by_id(users, owner)?, AclPermission::FullControl)]).then(|| to_sorted_json(&list))
         }
         BucketSetting::Grants => {
             let grants = ObjectGrants::decode(Some(value))?;
-            let list = grants.list(now_ms(), None, None).into_iter();
+            let list = grants.list_unexpired(now_ms(), None, None).into_iter();
             let mut list: Vec<_> = list
                 .filter_map(|(id, scope, grant)| {
                     Some((
@@ -162,7 +160,7 @@ fn export_setting(setting: BucketSetting, value: &Bytes, users: &[UserRecord], o
                 })
                 .collect();
             list.sort_by_key(|(user, scope, _)| (*user, *scope));
-            (!list.is_empty()).then(|| encode_body(&list))
+            (!list.is_empty()).then(|| to_sorted_json(&list))
         }
         _ => Some(hex::encode(value)),
     }
@@ -176,14 +174,14 @@ fn import_setting(setting: BucketSetting, text: &str, users: &[UserRecord], owne
                 |name: &str| Grantee::from_group_uri(name).or_else(|| user_id_by_name(users, name).map(Grantee::User));
             let list = serde_json::from_str::<Vec<(String, AclPermission)>>(text).ok()?.into_iter();
             Acl(list.map(|(name, permission)| Some((grantee(&name)?, permission))).collect::<Option<_>>()?)
-                .encode(owner)
+                .encode_unless_default(owner)
         }
         BucketSetting::Grants => {
             let mut grants = ObjectGrants::default();
             for (user, (key, is_prefix), grant) in
                 serde_json::from_str::<Vec<(String, (String, bool), ObjectGrant)>>(text).ok()?
             {
-                grants.set(
+                grants.set_or_remove(
                     user_id_by_name(users, &user)?,
                     if is_prefix { GrantScope::Start(&key) } else { GrantScope::Key(&key) },
                     Some(grant),
@@ -207,18 +205,18 @@ pub(super) async fn import_bucket(
     copy: BucketCopy,
 ) -> Result<(), S3Error> {
     if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
+        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
     }
     let client = gateway.client(pass);
     let owner = user_id_by_name(users, &copy.owner).ok_or(Code::NoSuchUser)?;
     let mut values = SettingValues::new();
     for (key, text) in &copy.settings {
-        let setting = copied_settings().find(|setting| describe_setting(*setting).name == key);
+        let setting = copied_settings().find(|setting| setting_names(*setting).name == key);
         let value = setting
             .and_then(|setting| import_setting(setting, text, users, owner))
             .filter(|value| value.len() <= MAX_SETTING_LEN);
         let message = || format!("The setting {key} is unknown or malformed, or names a user that this cluster lacks.");
-        values.extend([setting.zip(value).ok_or_else(|| S3Error::with(Code::InvalidArgument, message()))?]);
+        values.extend([setting.zip(value).ok_or_else(|| S3Error::with_message(Code::InvalidArgument, message()))?]);
     }
     let entry = reserve_bucket_name(gateway, pass, name, owner).await?;
     let bucket = entry.id;
@@ -230,7 +228,10 @@ pub(super) async fn import_bucket(
     }
     let old: SettingValues = client.read(group, queries::BucketSettings { bucket }).await?.values.into_iter().collect();
     if old.contains_key(&BucketSetting::Fork) {
-        return Err(S3Error::with(Code::InvalidBucketState, "A fork or a restore is still filling the bucket."));
+        return Err(S3Error::with_message(
+            Code::InvalidBucketState,
+            "A fork or a restore is still filling the bucket.",
+        ));
     }
     for (setting, value) in ordered_setting_changes(&old, &values) {
         client
@@ -287,7 +288,7 @@ fn ordered_setting_changes(old: &SettingValues, new: &SettingValues) -> Vec<(Buc
         return copied_settings().filter(differs).map(step).collect();
     }
     let others = copied_settings().filter(|setting| *setting != BLOCK_SETTING && differs(setting)).map(step);
-    [(BLOCK_SETTING, Some(encode_body(&PublicAccessBlock::ALL).into()))]
+    [(BLOCK_SETTING, Some(to_sorted_json(&PublicAccessBlock::ALL).into()))]
         .into_iter()
         .chain(others)
         .chain([step(BLOCK_SETTING)])
@@ -295,7 +296,7 @@ fn ordered_setting_changes(old: &SettingValues, new: &SettingValues) -> Vec<(Buc
 }
 
 fn settings_rejection_to_s3(rejection: Rejection) -> S3Error {
-    S3Error::with(Code::InvalidRequest, format!("The bucket cannot be given these settings: {rejection}."))
+    S3Error::with_message(Code::InvalidRequest, format!("The bucket cannot be given these settings: {rejection}."))
 }
 
 #[cfg(test)]
@@ -310,7 +311,7 @@ mod tests {
         ]);
         for (old, new) in [(&SettingValues::new(), &blocked), (&blocked, &SettingValues::new())] {
             let step = |setting| (setting, new.get(&setting).cloned());
-            let all = (BucketSetting::PublicAccessBlock, Some(encode_body(&PublicAccessBlock::ALL).into()));
+            let all = (BucketSetting::PublicAccessBlock, Some(to_sorted_json(&PublicAccessBlock::ALL).into()));
             assert_eq!(
                 ordered_setting_changes(old, new),
                 [all, step(BucketSetting::Policy), step(BucketSetting::PublicAccessBlock)]

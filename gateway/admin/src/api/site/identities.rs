@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::identities::{NewUser, SecretKeyText};
 use cairn_gateway_admin_types::site::{KeyCopy, SiteKey, SiteRights, SiteUser, UserCopy};
-use cairn_gateway_core::identity::new_user::new_user;
+use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
 use cairn_gateway_core::identity::{NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
-use cairn_gateway_iam::identities::{builtin_policy_text, rename_command, validate_entity_name, validate_policy};
+use cairn_gateway_iam::identities::{builtin_policy_text, rename_command, validate_entity_name, validated_policy_text};
 use cairn_gateway_policy::PolicyKind;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
@@ -40,7 +40,9 @@ pub(super) fn user_sync_commands(
 ) -> CommandsResult {
     let mut commands = Vec::new();
     let old = match table.users.iter().find(|user| user.name == name) {
-        Some(user) if user.root => return Err(S3Error::with(Code::InvalidArgument, "The root user cannot be copied.")),
+        Some(user) if user.root => {
+            return Err(S3Error::with_message(Code::InvalidArgument, "The root user cannot be copied."));
+        }
         Some(user) => view::describe_user(table, user),
         None => {
             let user = new_user_record(name, &new)?;
@@ -48,8 +50,8 @@ pub(super) fn user_sync_commands(
             view::describe_user(table, &user)
         }
     };
-    if !old.can_become(&new) {
-        return Err(S3Error::with(Code::EntityAlreadyExists, "A different user has this name."));
+    if !old.has_same_immutable_fields(&new) {
+        return Err(S3Error::with_message(Code::EntityAlreadyExists, "A different user has this name."));
     }
     let set_disabled = RootCommand::SetUserDisabled { user: name.to_owned(), disabled: new.rights.disabled };
     commands.extend((new.rights.disabled && !old.rights.disabled).then(|| set_disabled.clone()));
@@ -69,10 +71,10 @@ pub(super) fn user_sync_commands(
 }
 
 fn new_user_record(name: &str, user: &SiteUser) -> Result<UserRecord, S3Error> {
-    let id = user.id.parse().map_err(|_| S3Error::with(Code::InvalidArgument, "The user ID is not valid."))?;
+    let id = user.id.parse().map_err(|_| S3Error::with_message(Code::InvalidArgument, "The user ID is not valid."))?;
     let placeholder = if user.needs_policy { NO_OWN_BUCKETS_KEY_PREFIX } else { PLACEHOLDER_KEY_PREFIX };
     let access_key = user.first_key.clone().unwrap_or_else(|| format!("{placeholder}{id}"));
-    let fresh_record = new_user(NewUser {
+    let fresh_record = new_user_with_random_keys(NewUser {
         name: name.to_owned(),
         display_name: Some(user.display_name.clone()),
         ..NewUser::default()
@@ -102,7 +104,7 @@ fn rights_sync_commands(
         commands.push(RootCommand::SetInline { holder: holder(), name: name.clone(), text: None });
     }
     for (name, text) in new.inline.iter().filter(|(name, text)| old.inline.get(*name) != Some(text)) {
-        validate_policy(text.as_bytes(), PolicyKind::Identity)?;
+        validated_policy_text(text.as_bytes(), PolicyKind::Identity)?;
         commands.push(RootCommand::SetInline {
             holder: holder(),
             name: validate_entity_name(name)?,
@@ -137,7 +139,7 @@ pub(super) fn key_sync_commands(
     let SiteKey { user, created_ms, description, disabled, expires_ms, policy } = key;
     let user =
         table.users.iter().find(|candidate| candidate.name == user && !candidate.root).ok_or(Code::NoSuchUser)?.id;
-    policy.as_ref().map(|text| validate_policy(text.as_bytes(), PolicyKind::Session)).transpose()?;
+    policy.as_ref().map(|text| validated_policy_text(text.as_bytes(), PolicyKind::Session)).transpose()?;
     let access_key = name.to_owned();
     match table.keys.iter().find(|key| key.access_key == name) {
         None => {
@@ -157,6 +159,6 @@ pub(super) fn key_sync_commands(
                 RootCommand::ChangeKey { access_key, change },
             ])
         }
-        Some(_) => Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
+        Some(_) => Err(S3Error::with_message(Code::EntityAlreadyExists, "The access key belongs to another user.")),
     }
 }

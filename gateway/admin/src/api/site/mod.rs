@@ -38,7 +38,7 @@ pub(super) fn routes() -> RouterBuilder {
 
 async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> HandlerResult {
     let level_check = gateway.cluster_level().require(ClusterLevel::V5, "A standby site");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))?;
     Ok(next.run(request).await)
 }
 
@@ -140,6 +140,6 @@ async fn apply_commands(
 async fn read_json_body<T: DeserializeOwned>(gateway: &Gateway, request: &mut GatewayRequest) -> Result<T, S3Error> {
     request.document_len = MAX_REQUEST_LEN;
     let message = "The request body cannot be decoded. Run `cairn replication` of the same release as the server.";
-    serde_json::from_slice(&request.read_document(gateway).await?)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, message))
+    serde_json::from_slice(&request.read_verified_body(gateway).await?)
+        .map_err(|_| S3Error::with_message(Code::InvalidArgument, message))
 }

@@ -135,7 +135,7 @@ pub(super) fn unseal_secret_for_export(
         .find(|(candidate, _)| *candidate == access_key)
         .ok_or_else(|| no_such_entity_error("exportable key"))?;
     let secret = keyring.unseal_secret_key(access_key, sealed).map_err(|error| {
-        S3Error::with(Code::InvalidRequest, format!("The secret of {access_key} cannot be decrypted: {error}."))
+        S3Error::with_message(Code::InvalidRequest, format!("The secret of {access_key} cannot be decrypted: {error}."))
     })?;
     tracing::info!(access_key, "exported the secret of an access key");
     Ok(KeyPair { access_key: access_key.to_owned(), secret_key: SecretKeyText(secret.to_string()) })

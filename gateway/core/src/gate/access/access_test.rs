@@ -23,9 +23,9 @@ async fn authorize_caller(
     bucket: &str,
     expected_owner: Option<&HeaderValue>,
 ) -> Result<BucketAccess, S3Error> {
-    let request_context = RequestContext::from_request(&request_from(caller.clone()), RequestedVersion::Current);
+    let request_context = AuthorizationContext::from_request(&request_from(caller.clone()), RequestedVersion::Current);
     let scope = AccessScope::new(&["s3:GetObject"], bucket, "k").with_expected_owner(expected_owner);
-    BucketAccess::authorize(gateway, caller, request_context, scope).await
+    BucketAccess::load_and_authorize(gateway, caller, request_context, scope).await
 }
 
 /// Builds a bucket policy with one statement.
@@ -350,10 +350,14 @@ async fn the_owner_can_always_replace_the_bucket_policy() {
             assert_eq!(error_code(authorize_caller(&gateway, &caller, "b", None)).await, Code::AccessDenied);
             for action in [&["s3:GetBucketPolicy"], &["s3:PutBucketPolicy"], &["s3:DeleteBucketPolicy"]] {
                 let request_context =
-                    RequestContext::from_request(&request_from(caller.clone()), RequestedVersion::Current);
-                let result =
-                    BucketAccess::authorize(&gateway, &caller, request_context, AccessScope::new(action, "b", ""))
-                        .await;
+                    AuthorizationContext::from_request(&request_from(caller.clone()), RequestedVersion::Current);
+                let result = BucketAccess::load_and_authorize(
+                    &gateway,
+                    &caller,
+                    request_context,
+                    AccessScope::new(action, "b", ""),
+                )
+                .await;
                 assert!(result.is_ok(), "{text} {action:?}");
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::meta::record::{BucketSetting, DirectoryEntry};
 use cairn_storage_api::meta::{Command, Rejection, TypedCommand};
 use cairn_storage_base::types::BucketId;
@@ -48,7 +48,7 @@ impl BucketAccess {
                 self.resolve_bucket_again(authorized).await?;
                 return Ok(Err(Rejection::SettingsChanged));
             }
-            Err(Rejection::SettingsChanged) => drop(self.reauthorize(authorized).await?),
+            Err(Rejection::SettingsChanged) => drop(self.reload_and_reauthorize(authorized).await?),
             _ => {}
         }
         Ok(C::decode_applied(result)?)
@@ -66,9 +66,9 @@ impl BucketAccess {
             match self.send_within_quota(&cached, source_epoch, || build_command(&cached).map(C::encode)).await? {
                 Err(Rejection::UnknownBucket) => self.resolve_bucket_again(&cached).await?,
                 Err(Rejection::SettingsChanged) => {
-                    let reloaded = self.reauthorize(&cached).await?;
+                    let reloaded = self.reload_and_reauthorize(&cached).await?;
                     let were_objects_checked =
-                        cached.ownership.has_acls() && !evaluation::uses_existing_tags(&self.caller, &reloaded);
+                        cached.ownership.enables_acls() && !evaluation::uses_existing_tags(&self.caller, &reloaded);
                     let needs_object =
                         |action: &str, key: &str| evaluation::depends_on_object(&self.caller, &reloaded, action, key);
                     if !were_objects_checked
@@ -118,6 +118,6 @@ impl BucketAccess {
         };
         let result = self.submit_with_retries(None, command).await?.1;
         self.gateway.invalidate_bucket(&self.scope.bucket_name);
-        result.map(drop).map_err(unexpected_rejection)
+        result.map(drop).map_err(log_unexpected_rejection)
     }
 }

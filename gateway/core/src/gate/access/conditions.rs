@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_gateway_policy::ConditionContext;
 
-use crate::gate::request_context::RequestContext;
+use crate::gate::request_context::AuthorizationContext;
 use crate::settings::GatewaySettings;
 
 /// The condition values of one request. A later stage replaces an earlier one, and nothing goes back:
@@ -27,33 +27,33 @@ struct UploadConditions {
 /// Condition values that are computed when a policy first needs them and then reused, so that all evaluations see the
 /// same current time.
 struct LazyConditionValues {
-    source: RequestContext,
+    source: AuthorizationContext,
     computed: OnceLock<ConditionContext<'static>>,
 }
 
 impl LazyConditionValues {
-    fn new(source: RequestContext) -> Self {
+    fn new(source: AuthorizationContext) -> Self {
         Self { source, computed: OnceLock::new() }
     }
 }
 
 impl RequestConditions {
-    pub fn new(request_context: RequestContext) -> Self {
+    pub fn new(request_context: AuthorizationContext) -> Self {
         Self { request: LazyConditionValues::new(request_context), upload: OnceLock::new() }
     }
 
     /// The request's own context, without the attributes of its upload.
     #[inline]
-    pub fn request_context(&self) -> &RequestContext {
+    pub fn request_context(&self) -> &AuthorizationContext {
         &self.request.source
     }
 
-    pub fn into_request_context(self) -> RequestContext {
+    pub fn into_request_context(self) -> AuthorizationContext {
         self.request.source
     }
 
     /// Returns the values of the latest stage.
-    pub fn values(&self, settings: &GatewaySettings) -> &ConditionContext<'static> {
+    pub fn condition_values(&self, settings: &GatewaySettings) -> &ConditionContext<'static> {
         let stage = self.upload.get().map_or(&self.request, |upload| &upload.values);
         stage.computed.get_or_init(|| stage.source.condition_values(settings))
     }
@@ -64,13 +64,13 @@ impl RequestConditions {
     }
 
     /// Replaces the request's context with one in which more deferred keys are known.
-    pub fn resolve(&mut self, request_context: RequestContext) {
+    pub fn replace_request_context(&mut self, request_context: AuthorizationContext) {
         self.request = LazyConditionValues::new(request_context);
     }
 
     /// Switches to the values of the request's upload. A retry keeps the first ones, since an upload's attributes never
     /// change.
-    pub fn bind_upload(&self, upload_context: RequestContext, is_foreign: bool) {
+    pub fn bind_upload(&self, upload_context: AuthorizationContext, is_foreign: bool) {
         let upload = self.upload.get_or_init(|| {
             let values = LazyConditionValues::new(upload_context);
             Box::new(UploadConditions { values, is_foreign: AtomicBool::new(is_foreign) })

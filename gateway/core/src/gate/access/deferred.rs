@@ -9,7 +9,7 @@ use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::record::{UploadRecord, VersionRecord};
 
 use super::BucketAccess;
-use crate::gate::request_context::RequestContext;
+use crate::gate::request_context::AuthorizationContext;
 use crate::gate::upload::upload_initiator;
 
 impl BucketAccess {
@@ -56,12 +56,12 @@ impl BucketAccess {
         .await
     }
 
-    async fn reauthorize_with_context(&mut self, request_context: RequestContext) -> Result<(), S3Error> {
+    async fn reauthorize_with_context(&mut self, request_context: AuthorizationContext) -> Result<(), S3Error> {
         let may_change_decision = self.conditions.were_used();
-        self.conditions.resolve(request_context);
-        if may_change_decision && self.authorize_all(&self.loaded_bucket()).is_err() {
+        self.conditions.replace_request_context(request_context);
+        if may_change_decision && self.authorize_all_requirements(&self.loaded_bucket()).is_err() {
             let bucket = self.refresh_bucket().await?;
-            self.authorize_all(&bucket)?;
+            self.authorize_all_requirements(&bucket)?;
         }
         Ok(())
     }
@@ -76,6 +76,6 @@ impl BucketAccess {
         let stored = self.request_context().with_stored_attributes(&upload.attributes, upload.owner, &bucket)?;
         let upload_context = if is_foreign { stored } else { stored.for_upload_initiator(&upload.attributes) };
         self.conditions.bind_upload(upload_context, is_foreign);
-        if is_foreign || self.conditions.were_used() { self.authorize_all(&bucket) } else { Ok(()) }
+        if is_foreign || self.conditions.were_used() { self.authorize_all_requirements(&bucket) } else { Ok(()) }
     }
 }

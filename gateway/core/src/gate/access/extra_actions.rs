@@ -19,11 +19,11 @@ impl BucketAccess {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub async fn authorize_also(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
+    pub async fn authorize_extra_action_on(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
         self.add_action_or_refresh(self.build_extra_action(action, key, self.requested_version())).await
     }
 
-    /// Authorizes an extra action on `key`, as [`Self::authorize_also`] does, but with `etag` as that action's own `If-Match`
+    /// Authorizes an extra action on `key`, as [`Self::authorize_extra_action_on`] does, but with `etag` as that action's own `If-Match`
     /// condition (`None` for no condition).
     pub async fn authorize_also_if_match(
         &self,
@@ -38,7 +38,7 @@ impl BucketAccess {
         .await
     }
 
-    /// Authorizes an extra action on a given object version. Unlike [`Self::authorize_also`], it does not reload the bucket's
+    /// Authorizes an extra action on a given object version. Unlike [`Self::authorize_extra_action_on`], it does not reload the bucket's
     /// settings after a denial. Meant for requests on many objects, which should call [`Self::refresh_bucket`] once
     /// beforehand so that the settings are current.
     ///
@@ -155,6 +155,6 @@ impl BucketAccess {
              identity-based policy",
             self.caller.arn()
         );
-        Err(S3Error::with(Code::AccessDenied, problem))
+        Err(S3Error::with_message(Code::AccessDenied, problem))
     }
 }

@@ -4,7 +4,7 @@
 //! tags*: those of the key's current object, and those that the version has now or had when it was deleted. Later tags
 //! never allow anything.
 
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_response};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_response, no_such_bucket};
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::history::{HistoryPoint, HistoryQuery, HistoryResponse};
 use cairn_storage_api::meta::query::ByteSelection;
@@ -26,7 +26,7 @@ impl BucketAccess {
         key: &str,
         record: &VersionRecord,
     ) -> Result<Vec<TagSet>, S3Error> {
-        let client = self.gateway.client(self.pass());
+        let client = self.gateway.client(self.authorized_pass());
         let group = loaded_bucket.entry.group;
         let bucket = loaded_bucket.entry.id;
         let mut later_tags = Vec::new();
@@ -51,7 +51,7 @@ impl BucketAccess {
         let query = HistoryQuery::LastTags { bucket, key: key.to_owned(), point: point.clone() };
         let response = match client.read(group, Query::History(Box::new(query))).await? {
             QueryResponse::History(response) => *response,
-            other => return Err(unexpected_response(&other)),
+            other => return Err(log_unexpected_response(&other)),
         };
         self.check_history_response(&response)?;
         match response {
@@ -61,7 +61,7 @@ impl BucketAccess {
                 .map(Ok)
                 .chain(labels.iter().map(|label| TagSet::decode(label.as_ref())))
                 .collect(),
-            other => Err(unexpected_response(&other)),
+            other => Err(log_unexpected_response(&other)),
         }
     }
 
@@ -92,7 +92,7 @@ impl BucketAccess {
                     key,
                     facts,
                     context,
-                    self.trail(key),
+                    self.trail_if_request_key(key),
                 ),
                 None => self.is_past_version_denied(loaded_bucket, key, record, facts),
             }

@@ -35,7 +35,7 @@ pub(super) use self::scope::AccessScope;
 use super::AuthorizedPass;
 use super::anonymous::{MAX_BUCKET_NAME_LEN, load_bucket_for_anonymous};
 use super::evaluation::{self, ActionVerdict};
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::responses::{object_in_response, settings_epoch_in};
 use crate::bucket::Bucket;
 use crate::gateway::Gateway;
@@ -100,10 +100,10 @@ struct AuthorizedBucket {
 impl BucketAccess {
     /// Looks up the bucket and authorizes the caller for `scope`. The cache may be stale, so a denial is confirmed
     /// against the metadata groups, and the cache is bypassed if the request has `x-amz-expected-bucket-owner`.
-    pub(super) async fn authorize(
+    pub(super) async fn load_and_authorize(
         gateway: &Gateway,
         caller: &Caller,
-        mut request_context: RequestContext,
+        mut request_context: AuthorizationContext,
         mut scope: AccessScope,
     ) -> Result<Self, S3Error> {
         request_context.check_value_lengths()?;
@@ -112,7 +112,7 @@ impl BucketAccess {
         }
         if let Some(cached) = gateway.cached_bucket(&scope.bucket_name).filter(|_| scope.expected_owner.is_none()) {
             let access = Self::new_unchecked(gateway, caller, request_context, scope, &cached);
-            let result = access.authorize_all(&cached);
+            let result = access.authorize_all_requirements(&cached);
             // Anonymous denials reload the bucket at most once per second, which is enough to notice new public access.
             let is_denial_final = || caller.is_anonymous() && !gateway.admit_anonymous_reload() && cached.is_fresh();
             if result.is_ok() || is_denial_final() {
@@ -129,15 +129,15 @@ impl BucketAccess {
             false => Box::pin(Bucket::load_by_name(gateway, &scope.bucket_name)).await?,
         };
         let access = Self::new_unchecked(gateway, caller, request_context, scope, &bucket);
-        access.authorize_all(&bucket)?;
+        access.authorize_all_requirements(&bucket)?;
         Ok(access)
     }
 
-    /// The result must pass [`Self::authorize_all`] before it leaves this module.
+    /// The result must pass [`Self::authorize_all_requirements`] before it leaves this module.
     fn new_unchecked(
         gateway: &Gateway,
         caller: &Caller,
-        request_context: RequestContext,
+        request_context: AuthorizationContext,
         scope: AccessScope,
         bucket: &Arc<Bucket>,
     ) -> Self {
@@ -158,7 +158,7 @@ impl BucketAccess {
     /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
     pub async fn reload_and_authorize(&self) -> Result<Arc<Bucket>, S3Error> {
         let bucket = Box::pin(Bucket::load_by_name(&self.gateway, &self.scope.bucket_name)).await?;
-        self.authorize_all(&bucket)?;
+        self.authorize_all_requirements(&bucket)?;
         Ok(bucket)
     }
 
@@ -175,7 +175,7 @@ impl BucketAccess {
     /// The bucket as the request names it, which may be a view.
     #[inline]
     pub fn bucket_name(&self) -> &str {
-        self.view().map_or(&self.scope.bucket_name, |view| &view.name)
+        self.history_view().map_or(&self.scope.bucket_name, |view| &view.name)
     }
 
     /// The object key. Empty for a request on the bucket itself.
@@ -211,11 +211,11 @@ impl BucketAccess {
 
     /// Returns the proof of authorization that is needed to send the root group requests about this bucket.
     #[inline]
-    pub fn pass(&self) -> AuthorizedPass {
+    pub fn authorized_pass(&self) -> AuthorizedPass {
         AuthorizedPass(())
     }
 
-    pub(super) fn request_context(&self) -> &RequestContext {
+    pub(super) fn request_context(&self) -> &AuthorizationContext {
         self.conditions.request_context()
     }
 
@@ -249,8 +249,8 @@ impl BucketAccess {
         for _ in 0..MAX_SETTINGS_ATTEMPTS {
             let cached = self.loaded_bucket();
             let Bucket { entry, epoch, .. } = &*cached;
-            let response = match self.view() {
-                None => self.gateway.client(self.pass()).read(entry.group, query(entry.id)).await?,
+            let response = match self.history_view() {
+                None => self.gateway.client(self.authorized_pass()).read(entry.group, query(entry.id)).await?,
                 Some(view) => Box::pin(self.query_view(view, entry.group, query(entry.id))).await?,
             };
             match settings_epoch_in(&response) {
@@ -260,7 +260,7 @@ impl BucketAccess {
                 }
                 // Authorization must use the same bucket and settings epoch as the response.
                 Some(response_epoch) if response_epoch != *epoch => {
-                    let reloaded = self.reauthorize(&cached).await?;
+                    let reloaded = self.reload_and_reauthorize(&cached).await?;
                     if (reloaded.entry.id, reloaded.epoch) != (entry.id, response_epoch) {
                         continue;
                     }
@@ -271,11 +271,15 @@ impl BucketAccess {
                 self.check_history_response(response)?;
             }
             let latest = self.loaded_bucket();
-            if (latest.ownership.has_acls() || self.is_view() || evaluation::uses_existing_tags(&self.caller, &latest))
+            if (latest.ownership.enables_acls()
+                || self.is_history_view()
+                || evaluation::uses_existing_tags(&self.caller, &latest))
                 && let Some((key, object)) = object_in_response(&response, &query(entry.id))
             {
                 self.authorize_object(&latest, key, object)?;
-                if let Some(view) = self.view().filter(|_| evaluation::uses_existing_tags(&self.caller, &latest)) {
+                if let Some(view) =
+                    self.history_view().filter(|_| evaluation::uses_existing_tags(&self.caller, &latest))
+                {
                     Box::pin(self.authorize_later_tags(&latest, &view.point, key, object)).await?;
                 }
             }
@@ -319,20 +323,20 @@ impl BucketAccess {
 
     /// Reloads the bucket's settings and reauthorizes the request, after the metadata group reported a different
     /// settings epoch.
-    async fn reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
+    async fn reload_and_reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
         let reloaded = Box::pin(Bucket::load_from_entry(&self.gateway, cached.entry.clone())).await?;
         if reloaded.epoch.is_none() {
             self.resolve_bucket_again(cached).await?;
             return Ok(self.loaded_bucket());
         }
-        self.authorize_all(&reloaded)?;
+        self.authorize_all_requirements(&reloaded)?;
         *self.bucket_state.latest.lock() = reloaded.clone();
         Ok(reloaded)
     }
 
     /// Returns the values of the request's condition keys.
     fn condition_values(&self) -> &ConditionContext<'static> {
-        self.conditions.values(self.gateway.settings())
+        self.conditions.condition_values(self.gateway.settings())
     }
 }
 

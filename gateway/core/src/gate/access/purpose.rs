@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use cairn_gateway_protocol::bucket_name::parse_view;
+use cairn_gateway_protocol::bucket_name::parse_history_view_name;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_storage_api::meta::history::{HistoryPoint, HistoryResponse};
@@ -47,13 +47,13 @@ impl HistoryView {
     /// Returns the view with this name, or `None` for the name of an ordinary bucket.
     #[inline]
     pub fn from_name(name: &str) -> Option<Arc<Self>> {
-        let (bucket, point) = parse_view(name)?;
+        let (bucket, point) = parse_history_view_name(name)?;
         Some(Arc::new(Self { name: name.to_owned(), bucket_name: bucket.to_owned(), point }))
     }
 
     /// Returns the error for a view whose moment cannot be read. To S3 clients, that is a missing bucket.
     pub fn missing_bucket_error(&self, cause: &S3Error) -> S3Error {
-        S3Error::with(Code::NoSuchBucket, cause.message()).detail("BucketName", self.name.as_str())
+        S3Error::with_message(Code::NoSuchBucket, cause.message()).with_detail("BucketName", self.name.as_str())
     }
 
     /// Returns the error for an operation that views do not support.
@@ -63,19 +63,19 @@ impl HistoryView {
             "{name} is a read-only view of the bucket {bucket}. It supports only listing and reading objects, and \
              copying them to another bucket."
         );
-        S3Error::with(Code::AccessDenied, problem)
+        S3Error::with_message(Code::AccessDenied, problem)
     }
 }
 
 impl BucketAccess {
     /// Whether the request reads a snapshot or a past time. Its objects cannot be the source of a command.
     #[inline]
-    pub fn is_view(&self) -> bool {
-        self.view().is_some()
+    pub fn is_history_view(&self) -> bool {
+        self.history_view().is_some()
     }
 
     #[inline]
-    pub(in crate::gate) fn view(&self) -> Option<&Arc<HistoryView>> {
+    pub(in crate::gate) fn history_view(&self) -> Option<&Arc<HistoryView>> {
         match &self.scope.purpose {
             AccessPurpose::View(view) => Some(view),
             _ => None,
@@ -84,7 +84,7 @@ impl BucketAccess {
 
     #[inline]
     pub(in crate::gate) fn check_writable(&self) -> Result<(), S3Error> {
-        self.view().map_or(Ok(()), |view| Err(view.read_only_error()))
+        self.history_view().map_or(Ok(()), |view| Err(view.read_only_error()))
     }
 
     /// Authorizes what the purpose needs beyond the request's own actions.
@@ -122,7 +122,7 @@ impl BucketAccess {
             return true;
         }
         // No ACL governs `s3:GetObjectVersionForReplication`, which must not open the objects of other owners.
-        let is_foreign = bucket.ownership.has_acls() && object.owner != bucket.entry.owner;
+        let is_foreign = bucket.ownership.enables_acls() && object.owner != bucket.entry.owner;
         let may_read = || {
             evaluation::is_allowed_on_object(
                 &self.caller,
@@ -146,7 +146,7 @@ impl BucketAccess {
         record: &VersionRecord,
         object: ObjectFacts<'_>,
     ) -> bool {
-        if !self.is_view() && !self.scope.actions.contains(&READ_SNAPSHOT) {
+        if !self.is_history_view() && !self.scope.actions.contains(&READ_SNAPSHOT) {
             return false;
         }
         let version_values = OnceLock::new();
@@ -174,7 +174,7 @@ impl BucketAccess {
             // A bucket without an epoch is being deleted, and accepts no command.
             (None, true) if bucket.epoch.is_some() => {
                 let problem = format!("The bucket {} is not an unfinished fork.", self.scope.bucket_name);
-                Err(S3Error::with(Code::InvalidBucketState, problem))
+                Err(S3Error::with_message(Code::InvalidBucketState, problem))
             }
             _ => Ok(()),
         }
@@ -187,7 +187,7 @@ impl BucketAccess {
         group: GroupId,
         query: Query,
     ) -> Result<QueryResponse, S3Error> {
-        let client = self.gateway.client(self.pass());
+        let client = self.gateway.client(self.authorized_pass());
         let at_point = |query: Query| query.at_point(view.point.clone()).ok_or_else(|| view.read_only_error());
         let Query::Bucket { bucket } = query else {
             let mut query = at_point(query)?;
@@ -213,7 +213,7 @@ impl BucketAccess {
     pub(super) fn check_history_response(&self, response: &HistoryResponse) -> Result<(), S3Error> {
         let HistoryResponse::Failed { error, .. } = response else { return Ok(()) };
         let error = history::to_s3_error(*error);
-        Err(match self.view() {
+        Err(match self.history_view() {
             Some(view) => view.missing_bucket_error(&error),
             None => error,
         })

@@ -32,7 +32,7 @@ fn is_site_rule(rule: &ReplicationRule) -> bool {
 impl BucketAccess {
     /// Returns the id by which other sites know this incarnation of the bucket.
     pub fn site_id(&self) -> SiteId {
-        SiteId::for_bucket(&self.gateway.client(self.pass()).map(), self.loaded_bucket().entry.id)
+        SiteId::for_bucket(&self.gateway.client(self.authorized_pass()).map(), self.loaded_bucket().entry.id)
     }
 
     /// Checks that the caller may read the objects and versions that the enabled rules cover, under the settings in
@@ -63,7 +63,7 @@ impl BucketAccess {
                 if verdict.may_be_denied || needs_allow && !verdict.is_allowed_on_all {
                     let id = &rule.id;
                     let problem = format!("You are not allowed {action} on all objects that the rule {id:?} covers.");
-                    return Err(S3Error::with(Code::AccessDenied, problem));
+                    return Err(S3Error::with_message(Code::AccessDenied, problem));
                 }
             }
         }
@@ -98,7 +98,7 @@ impl BucketAccess {
                     "Replication to {target}/{bucket} needs approval. Ask root to add the first rule for this \
                      destination, or the operator to add {target}={name} to --replication-allow."
                 );
-                return Err(S3Error::with(Code::AccessDenied, problem));
+                return Err(S3Error::with_message(Code::AccessDenied, problem));
             }
             if old.is_approved(source, destination) || is_added && approves_added {
                 approved.approve(source, destination);
@@ -112,7 +112,7 @@ impl BucketAccess {
             new.rules.iter().find(|rule| !is_root && is_site_rule(rule) && !is_stored(rule))
         {
             let problem = format!("The rule ID {id:?} states a site's role, which only root can set. Use another ID.");
-            return Err(S3Error::with(Code::AccessDenied, problem));
+            return Err(S3Error::with_message(Code::AccessDenied, problem));
         }
         Ok(approved)
     }
@@ -125,7 +125,7 @@ impl BucketAccess {
         let trail = self.request_context().trail();
         if evaluation::is_denied_by_caller_policies(&self.caller, "kms:Decrypt", &resource, || &context, trail) {
             let problem = "Replication decrypts objects, and a policy denies you kms:Decrypt on a KMS key.";
-            return Err(S3Error::with(Code::AccessDenied, problem));
+            return Err(S3Error::with_message(Code::AccessDenied, problem));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The permissions that a request needs, and the one order in which they are checked.
 //!
 //! An operation can only add to the requirements of its [`BucketAccess`]. Each addition is checked at once, and
-//! [`BucketAccess::authorize_all`] checks all of them again whenever the bucket's settings or the condition values change. A
+//! [`BucketAccess::authorize_all_requirements`] checks all of them again whenever the bucket's settings or the condition values change. A
 //! request is allowed if all hold, so the order in which they were added does not matter.
 
 use std::sync::OnceLock;
@@ -46,7 +46,7 @@ pub(super) struct NewObjectRequirements {
 
 impl BucketAccess {
     /// Checks every requirement that does not depend on a stored object against one state of the bucket.
-    pub(super) fn authorize_all(&self, bucket: &Bucket) -> Result<(), S3Error> {
+    pub(super) fn authorize_all_requirements(&self, bucket: &Bucket) -> Result<(), S3Error> {
         let added = self.requirements.lock();
         self.authorize_purpose(bucket)?;
         for action in self.scope.actions {
@@ -82,7 +82,7 @@ impl BucketAccess {
             key,
             initiator,
             context,
-            self.trail(key),
+            self.trail_if_request_key(key),
         ) {
             // `authorize_object` makes the final decision once a query has returned the object.
             ActionVerdict::Allowed | ActionVerdict::DependsOnObject => Ok(()),
@@ -102,7 +102,7 @@ impl BucketAccess {
             evaluation::check_requested_acl(&self.caller, self.scope.actions, bucket, self.key(), acl, || {
                 self.condition_values()
             })?;
-            if bucket.ownership.has_acls() && acl.needs_acl_permission(bucket.entry.owner) {
+            if bucket.ownership.enables_acls() && acl.needs_acl_permission(bucket.entry.owner) {
                 require_action("s3:PutObjectAcl")?;
             }
         }
@@ -129,7 +129,15 @@ impl BucketAccess {
             let context =
                 || extra.map_or_else(|| self.condition_values(), |extra| self.extra_action_values(extra, &own_values));
             !evaluation::depends_on_object(&self.caller, bucket, action, key)
-                || evaluation::is_allowed_on_object(&self.caller, action, bucket, key, object, context, self.trail(key))
+                || evaluation::is_allowed_on_object(
+                    &self.caller,
+                    action,
+                    bucket,
+                    key,
+                    object,
+                    context,
+                    self.trail_if_request_key(key),
+                )
         };
         let initial_actions = if key == self.key() { self.scope.actions } else { &[] };
         let added = self.requirements.lock();
@@ -168,7 +176,7 @@ impl BucketAccess {
 
     /// Returns the audit trail if `key` is the request's own object key. Decisions on other keys, as in DeleteObjects,
     /// are not recorded.
-    pub(super) fn trail(&self, key: &str) -> Option<&AuditTrail> {
+    pub(super) fn trail_if_request_key(&self, key: &str) -> Option<&AuditTrail> {
         (key == self.key()).then(|| self.request_context().trail())
     }
 }

@@ -16,7 +16,7 @@ use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId};
 
 use crate::bucket::Bucket;
 use crate::gate::evaluation::{self, ActionVerdict};
-use crate::gate::request_context::RequestContext;
+use crate::gate::request_context::AuthorizationContext;
 use crate::gate::{AuthorizedPass, EXPECTED_OWNER_HEADER, check_expected_owner};
 use crate::gateway::Gateway;
 use crate::request::GatewayRequest;
@@ -44,7 +44,7 @@ pub async fn list_deleted_buckets(
     check_undelete_available(gateway, request)?;
     let page = undelete::list_deleted_buckets(gateway.client(AuthorizedPass(())), after, MAX_PAGE_LEN).await?;
     let next = page.last().filter(|_| page.len() == usize::from(MAX_PAGE_LEN)).map(|(_, last)| last.record.id);
-    let request_context = RequestContext::for_history(request);
+    let request_context = AuthorizationContext::for_history(request);
     let context = request_context.condition_values(gateway.settings());
     // As in ListBuckets, bucket policies are not evaluated, because each would cost a query.
     let visible =
@@ -69,7 +69,7 @@ pub async fn authorize_undelete(
 ) -> Result<AuthorizedDeletedBucket, S3Error> {
     let authorized = authorize_on_deleted_bucket(gateway, request, id, &["s3:RewindBucket"]).await?;
     let caller = &request.caller;
-    let request_context = RequestContext::for_history(request);
+    let request_context = AuthorizationContext::for_history(request);
     let context = request_context.condition_values(gateway.settings());
     let own_buckets = gateway.own_buckets_setting();
     let problem = if !evaluation::is_service_action_allowed(
@@ -88,7 +88,7 @@ pub async fn authorize_undelete(
     } else {
         return Ok(authorized);
     };
-    Err(S3Error::with(Code::AccessDenied, format!("Access Denied: {problem}.")))
+    Err(S3Error::with_message(Code::AccessDenied, format!("Access Denied: {problem}.")))
 }
 
 /// Authorizes purging the deleted bucket `id`, which was called `request.bucket`.
@@ -106,7 +106,7 @@ pub async fn authorize_bucket_purge(
 /// Returns the error for a deleted bucket that is not retained.
 pub fn no_such_deleted_bucket(name: &str) -> S3Error {
     let problem = "You have no deleted bucket with this name and id. See `cairn bucket deleted`.";
-    S3Error::with(Code::NoSuchBucket, problem).detail("BucketName", name)
+    S3Error::with_message(Code::NoSuchBucket, problem).with_detail("BucketName", name)
 }
 
 async fn authorize_on_deleted_bucket(
@@ -128,7 +128,7 @@ async fn authorize_on_deleted_bucket(
         // Root can replace the policy of any other bucket. This one cannot be changed, so it must not lock root out.
         let binding_settings = if is_unrestricted_root(request) { &[] } else { settings.as_slice() };
         let evaluable = to_evaluable_bucket(gateway, group, &bucket, binding_settings);
-        let request_context = RequestContext::for_history(request);
+        let request_context = AuthorizationContext::for_history(request);
         let context = request_context.condition_values(gateway.settings());
         for action in actions {
             let verdict = evaluation::authorize_on_bucket(
@@ -140,7 +140,7 @@ async fn authorize_on_deleted_bucket(
                 Some(&request.trail),
             );
             if verdict != ActionVerdict::Allowed {
-                return Err(S3Error::with(Code::AccessDenied, format!("Access Denied: this needs {action}.")));
+                return Err(S3Error::with_message(Code::AccessDenied, format!("Access Denied: this needs {action}.")));
             }
         }
         if let Some(expected) = request.headers.get(EXPECTED_OWNER_HEADER) {
@@ -154,7 +154,7 @@ async fn authorize_on_deleted_bucket(
 fn check_undelete_available(gateway: &Gateway, request: &GatewayRequest) -> Result<(), S3Error> {
     super::check_history_available(gateway, &request.caller)?;
     let available = gateway.cluster_level().require(ClusterLevel::V5, "Keeping deleted buckets");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+    available.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))
 }
 
 fn is_unrestricted_root(request: &GatewayRequest) -> bool {

@@ -23,7 +23,7 @@ use cairn_storage_base::types::{ClusterLevel, now_ms};
 pub use self::transfer::KeyTransfer;
 use super::access::{AccessPurpose, AccessScope};
 use super::owner::expected_owner_header;
-use super::request_context::RequestContext;
+use super::request_context::AuthorizationContext;
 use super::{AuthorizedPass, BucketAccess, EXPECTED_OWNER_HEADER, evaluation};
 use crate::gateway::Gateway;
 use crate::identity::CallerIdentity;
@@ -97,13 +97,13 @@ pub async fn authorize_history_action(
     action: HistoryAction<'_>,
 ) -> Result<BucketAccess, S3Error> {
     check_history_available(gateway, &request.caller)?;
-    let mut request_context = RequestContext::for_history(request);
+    let mut request_context = AuthorizationContext::for_history(request);
     if let Some(prefix) = action.listed_prefix() {
         request_context = request_context.for_listing_prefix(prefix);
     }
     let scope = AccessScope::new(action.policy_actions(), &request.bucket, "")
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
-    Box::pin(BucketAccess::authorize(gateway, &request.caller, request_context, scope)).await
+    Box::pin(BucketAccess::load_and_authorize(gateway, &request.caller, request_context, scope)).await
 }
 
 /// Checks that no policy denies deleting `key` or its versions, for a purge of that key.
@@ -116,9 +116,10 @@ pub async fn authorize_key_purge(access: &BucketAccess, key: &str) -> Result<(),
     let is_denied =
         |action: &&str| evaluation::is_explicitly_denied(access.caller(), action, &bucket, key, None, || &context);
     match ["s3:DeleteObject", "s3:DeleteObjectVersion"].into_iter().find(is_denied) {
-        Some(action) => {
-            Err(S3Error::with(Code::AccessDenied, format!("Access Denied: a policy denies {action} for this key.")))
-        }
+        Some(action) => Err(S3Error::with_message(
+            Code::AccessDenied,
+            format!("Access Denied: a policy denies {action} for this key."),
+        )),
         None => Ok(()),
     }
 }
@@ -138,7 +139,10 @@ pub fn authorize_create_fork(source: &BucketAccess, name: &str) -> Result<Author
     if may_create(None) || may_create(Some(request_context.trail())) {
         return Ok(AuthorizedPass(()));
     }
-    Err(S3Error::with(Code::AccessDenied, format!("Access Denied: creating the fork {name} needs s3:CreateBucket.")))
+    Err(S3Error::with_message(
+        Code::AccessDenied,
+        format!("Access Denied: creating the fork {name} needs s3:CreateBucket."),
+    ))
 }
 
 /// Authorizes filling the unfinished fork `name`. The caller must own it, and be allowed to create it. Each key still
@@ -152,7 +156,13 @@ pub async fn authorize_fill_fork(source: &BucketAccess, name: &str) -> Result<Bu
     let owner = expected_owner_header(source.caller().owner)?;
     let scope =
         AccessScope::new(&[], name, "").with_expected_owner(Some(&owner)).with_purpose(AccessPurpose::UnfinishedFork);
-    Box::pin(BucketAccess::authorize(source.gateway(), source.caller(), source.request_context().clone(), scope)).await
+    Box::pin(BucketAccess::load_and_authorize(
+        source.gateway(),
+        source.caller(),
+        source.request_context().clone(),
+        scope,
+    ))
+    .await
 }
 
 /// Authorizes emptying and deleting the unfinished fork `request.bucket`.
@@ -166,7 +176,13 @@ pub async fn authorize_abort_fork(gateway: &Gateway, request: &GatewayRequest) -
     let scope = AccessScope::new(&["s3:DeleteBucket"], &request.bucket, "")
         .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER))
         .with_purpose(AccessPurpose::UnfinishedFork);
-    Box::pin(BucketAccess::authorize(gateway, &request.caller, RequestContext::for_history(request), scope)).await
+    Box::pin(BucketAccess::load_and_authorize(
+        gateway,
+        &request.caller,
+        AuthorizationContext::for_history(request),
+        scope,
+    ))
+    .await
 }
 
 /// Checks that this caller can use history at all.
@@ -178,7 +194,7 @@ pub fn check_history_available(gateway: &Gateway, caller: &CallerIdentity) -> Re
         return Err(Code::AccessDenied.into());
     }
     let level_check = gateway.cluster_level().require(ClusterLevel::V4, "Bucket history");
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))
 }
 
 /// Checks that a point is not in the future. A metadata group has no clock for queries, and would show the present.
@@ -190,7 +206,7 @@ pub fn check_not_in_future(point: &HistoryPoint) -> Result<(), S3Error> {
     match point {
         HistoryPoint::Time(time) if *time > now => {
             let problem = format!("The time is in the future: the server's time is {}.", format_rfc_3339(now));
-            Err(S3Error::with(Code::OutsideHistoryWindow, problem))
+            Err(S3Error::with_message(Code::OutsideHistoryWindow, problem))
         }
         _ => Ok(()),
     }
@@ -211,7 +227,7 @@ pub fn to_s3_error(error: HistoryError) -> S3Error {
                          keeps history from now on."
                     .to_owned(),
             };
-            S3Error::with(Code::OutsideHistoryWindow, problem)
+            S3Error::with_message(Code::OutsideHistoryWindow, problem)
         }
         HistoryError::HasSnapshots { count } => {
             let (snapshots, them) = if count == 1 { ("snapshot", "it") } else { ("snapshots", "them") };
@@ -219,7 +235,7 @@ pub fn to_s3_error(error: HistoryError) -> S3Error {
                 "The bucket you tried to delete has {count} {snapshots}. Delete {them} first: see `cairn snapshot \
                  list` and `cairn snapshot delete`."
             );
-            S3Error::with(Code::BucketNotEmpty, problem)
+            S3Error::with_message(Code::BucketNotEmpty, problem)
         }
     }
 }
@@ -235,5 +251,5 @@ pub fn unfinished_fork_error(bucket: &str, fork: &[u8]) -> S3Error {
              to delete it."
         ),
     };
-    S3Error::with(Code::InvalidBucketState, problem).detail("BucketName", bucket)
+    S3Error::with_message(Code::InvalidBucketState, problem).with_detail("BucketName", bucket)
 }

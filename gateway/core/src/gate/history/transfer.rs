@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use cairn_gateway_policy::{ConditionContext, kms_key_arn};
 use cairn_gateway_protocol::acl::{Acl, CannedAcl};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_response};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, log_unexpected_response};
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::history::{CopyKey, HistoryPoint, KeyCopyOutcome, VersionDifference};
@@ -231,14 +231,17 @@ impl<'a> KeyTransfer<'a> {
     /// Checks a restored version's ACL against Block Public Access. Returns whether its owner or its ACL gives rights
     /// to someone other than the caller and the bucket's owner.
     fn check_restored_acl(&self, record: &VersionRecord) -> Result<bool, S3Error> {
-        if !self.target_bucket.ownership.has_acls() {
+        if !self.target_bucket.ownership.enables_acls() {
             return Ok(false);
         }
         let label = record.attributes.label(VersionLabel::Acl);
         let bucket_owner = self.target_bucket.entry.owner;
-        let acl = Acl::decode(label, record.owner);
+        let acl = Acl::decode_or_owner_only(label, record.owner);
         self.target_bucket.check_stored_acl(&acl).map_err(|_| {
-            S3Error::with(Code::AccessDenied, "Access Denied: the version has a public ACL, which the bucket blocks.")
+            S3Error::with_message(
+                Code::AccessDenied,
+                "Access Denied: the version has a public ACL, which the bucket blocks.",
+            )
         })?;
         let has_other_owner = ![bucket_owner, self.target.caller().owner].contains(&record.owner);
         Ok(has_other_owner
@@ -321,7 +324,7 @@ impl<'a> KeyTransfer<'a> {
             self.target.send_within_quota(&self.target_bucket, source_epoch, command).await?,
         )? {
             Ok(results) if results.len() == keys.len() => return Ok(results),
-            Ok(results) => return Err(unexpected_response(&results.len())),
+            Ok(results) => return Err(log_unexpected_response(&results.len())),
             Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => {
                 self.source.refresh_bucket().await?;
                 self.target.refresh_bucket().await?;
@@ -329,7 +332,7 @@ impl<'a> KeyTransfer<'a> {
             }
             Err(Rejection::QuotaExceeded) => Rejection::QuotaExceeded,
             Err(Rejection::History(error)) => return Err(super::to_s3_error(error)),
-            Err(rejection) => return Err(unexpected_rejection(rejection)),
+            Err(rejection) => return Err(log_unexpected_rejection(rejection)),
         };
         Ok(vec![Err(rejection); keys.len()])
     }
@@ -350,8 +353,9 @@ fn missing_quota_share(result: &Result<KeyCopyOutcome, Rejection>) -> Option<Usa
 fn require_permission(action: &str, is_allowed: bool) -> Result<(), S3Error> {
     match is_allowed {
         true => Ok(()),
-        false => {
-            Err(S3Error::with(Code::AccessDenied, format!("Access Denied: {action} is not allowed for this key.")))
-        }
+        false => Err(S3Error::with_message(
+            Code::AccessDenied,
+            format!("Access Denied: {action} is not allowed for this key."),
+        )),
     }
 }

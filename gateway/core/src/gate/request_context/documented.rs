@@ -105,7 +105,7 @@ pub fn check_policy_level(policy: &Policy, level: ClusterLevel) -> Result<(), S3
         LEVEL_2_KEYS.iter().map(|key| (*key, ClusterLevel::V2)).chain([(SESSION_DURATION_KEY, ClusterLevel::V5)]);
     let Some((key, required_level)) = keys.rfind(|(key, _)| policy.uses_key_prefix(key)) else { return Ok(()) };
     let level_check = level.require(required_level, &format!("the condition key {key}"));
-    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))
 }
 
 /// Applies [`check_policy_level`] to a validated policy document.

@@ -149,7 +149,7 @@ pub fn is_known_trust_policy_key(key: &str) -> bool {
 
 /// The parts of a request that policy conditions can test. Cheap to clone.
 #[derive(Clone)]
-pub struct RequestContext {
+pub struct AuthorizationContext {
     headers: Arc<HeaderMap>,
     query: Arc<RequestParams>,
     signature: Option<SignatureFacts>,
@@ -180,7 +180,7 @@ pub struct RequestContext {
     condition_cache: Option<ConditionCache>,
 }
 
-impl RequestContext {
+impl AuthorizationContext {
     /// Builds a context with only the condition keys that every action has.
     pub fn from_request(request: &GatewayRequest, version: RequestedVersion) -> Self {
         let GatewayRequest { headers, query, signature, peer, trail, .. } = request;
@@ -257,7 +257,7 @@ impl RequestContext {
         for (name, value) in request.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-grant-")) {
             encryption.append(name, value.clone());
         }
-        let keys = ConditionKeySet::ACL.and(ConditionKeySet::ENCRYPTION).and(ConditionKeySet::CREATION);
+        let keys = ConditionKeySet::ACL.union(ConditionKeySet::ENCRYPTION).union(ConditionKeySet::CREATION);
         Self {
             keys,
             creates_object: true,
@@ -361,7 +361,7 @@ impl RequestContext {
     /// Returns a copy of the context with the tags that the request sets.
     pub fn with_tags(&self, tags: TagSet) -> Self {
         let resolved =
-            ConditionKeySet::OBJECT_TAGS.and(ConditionKeySet::BUCKET_TAGS).and(ConditionKeySet::BUCKET_TAG_KEYS);
+            ConditionKeySet::OBJECT_TAGS.union(ConditionKeySet::BUCKET_TAGS).union(ConditionKeySet::BUCKET_TAG_KEYS);
         Self { tags, deferred_keys: self.deferred_keys.without(resolved), ..self.clone() }
     }
 
@@ -431,7 +431,7 @@ impl RequestContext {
             .find(|(_, len)| len.is_some_and(|len| len > MAX_CONDITION_VALUE_LEN));
         too_long.map_or(Ok(()), |(name, _)| {
             let problem = "The value is too long to be evaluated by policy conditions. The limit is 4096 bytes.";
-            Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name))
+            Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name))
         })
     }
 

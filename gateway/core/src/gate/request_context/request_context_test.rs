@@ -43,7 +43,7 @@ fn condition_holds(
             "Resource": "*", "Condition": {{"{operator}": {{"{key}": "{value}"}}}}}}}}"#
     );
     let policy = Policy::parse(text.as_bytes(), PolicyKind::Bucket).unwrap();
-    let context = RequestContext::from_request(request, version).request_condition_values(&[]);
+    let context = AuthorizationContext::from_request(request, version).request_condition_values(&[]);
     let principal = Principal::Anonymous;
     let policy_request = PolicyRequest {
         principal: &principal,
@@ -99,7 +99,7 @@ fn condition_keys_have_the_requests_values() {
 fn overlong_condition_values_are_rejected() {
     let mut request = request_with_all_keys();
     let check = |request: &GatewayRequest| {
-        RequestContext::from_request(request, RequestedVersion::Current).check_value_lengths()
+        AuthorizationContext::from_request(request, RequestedVersion::Current).check_value_lengths()
     };
     assert!(check(&request).is_ok());
     for name in ["referer", "x-amz-copy-source"] {
@@ -152,7 +152,7 @@ fn a_batch_evaluates_the_conditions_on_its_request_once_for_each_action() {
         .iter()
         .find(|spec| spec.operation == Operation::DeleteObjects)
         .unwrap();
-    let batch = RequestContext::for_operation(spec, &request_with_all_keys(), RequestedVersion::Current);
+    let batch = AuthorizationContext::for_operation(spec, &request_with_all_keys(), RequestedVersion::Current);
     for number in 0..1_000 {
         let mut context: ConditionContext<'_> = batch
             .with_version_and_if_match(RequestedVersion::Id(number.to_string()), None)

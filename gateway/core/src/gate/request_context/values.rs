@@ -10,7 +10,7 @@
 use cairn_gateway_policy::{ConditionContext, key_id_for_conditions};
 use cairn_gateway_protocol::acl::{Acl, CannedAcl};
 use cairn_gateway_protocol::attributes::{parse_website_redirect, to_header_value};
-use cairn_gateway_protocol::bucket_name::without_view;
+use cairn_gateway_protocol::bucket_name::strip_view_suffix;
 use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock;
@@ -23,7 +23,7 @@ use cairn_storage_base::types::UserId;
 use http::{HeaderMap, HeaderValue};
 
 use super::{
-    ENCRYPTION_HEADER_KEYS, PARAMETER_KEYS, REQUEST_OBJECT_TAG_KEYS, REQUEST_OBJECT_TAG_PREFIX, RequestContext,
+    AuthorizationContext, ENCRYPTION_HEADER_KEYS, PARAMETER_KEYS, REQUEST_OBJECT_TAG_KEYS, REQUEST_OBJECT_TAG_PREFIX,
     first_header_value,
 };
 use crate::bucket::Bucket;
@@ -60,7 +60,7 @@ const RECOGNIZABLE_CANNED_ACLS: [&str; 6] = [
     "log-delivery-write",
 ];
 
-impl RequestContext {
+impl AuthorizationContext {
     /// Returns a copy of the context for a request whose resulting object keeps the stored attributes of a multipart
     /// upload or of the object being renamed.
     ///
@@ -103,7 +103,7 @@ impl RequestContext {
     ) -> Result<Self, S3Error> {
         let stored =
             self.for_source_read(RequestedVersion::Current).with_stored_attributes(attributes, owner, bucket)?;
-        let keys = ConditionKeySet::ATTRIBUTES.and(ConditionKeySet::CREATION);
+        let keys = ConditionKeySet::ATTRIBUTES.union(ConditionKeySet::CREATION);
         let lock = Some(lock::RequestedLock::default());
         Ok(Self { keys, creates_object: true, lock, ..stored })
     }
@@ -119,7 +119,10 @@ impl RequestContext {
             ConditionKeySet::STORAGE_CLASS
         };
         Self {
-            deferred_keys: ConditionKeySet::ACL.and(ConditionKeySet::REDIRECT).and(ConditionKeySet::LOCK).and(class),
+            deferred_keys: ConditionKeySet::ACL
+                .union(ConditionKeySet::REDIRECT)
+                .union(ConditionKeySet::LOCK)
+                .union(class),
             ..self
         }
     }
@@ -127,8 +130,8 @@ impl RequestContext {
     /// Returns the headers that would request the stored ACL. The request's own canned ACL is used only if it expands
     /// to the same grants.
     fn stored_acl_headers(&self, attributes: &ObjectAttributes, owner: UserId, bucket: &Bucket) -> HeaderMap {
-        let label = attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.has_acls());
-        let acl = Acl::decode(label, owner);
+        let label = attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.enables_acls());
+        let acl = Acl::decode_or_owner_only(label, owner);
         let requested_name = self.headers.get(CANNED_ACL_HEADER).and_then(|name| name.to_str().ok());
         let recognizable = RECOGNIZABLE_CANNED_ACLS.into_iter().filter(|_| label.is_some());
         let has_same_grants = |name: &&str| {
@@ -174,7 +177,7 @@ impl RequestContext {
             && let Ok(source) = CopySource::from_headers(&self.headers)
         {
             // A view counts as its bucket, so that copying from a snapshot does not evade a Deny.
-            context.push("s3:x-amz-copy-source", format!("{}/{}", without_view(&source.bucket), source.key));
+            context.push("s3:x-amz-copy-source", format!("{}/{}", strip_view_suffix(&source.bucket), source.key));
         }
         if known_keys.contains(ConditionKeySet::CREATION) {
             context.push("s3:objectcreationoperation", self.creates_object);

@@ -86,13 +86,13 @@ fn operation_spec(operation: Operation) -> &'static OperationSpec {
     OPERATION_TABLE.iter().find(|spec| spec.operation == operation).unwrap()
 }
 
-fn context_for_operation(operation: Operation, request: &GatewayRequest) -> RequestContext {
-    RequestContext::for_operation(operation_spec(operation), request, RequestedVersion::Current)
+fn context_for_operation(operation: Operation, request: &GatewayRequest) -> AuthorizationContext {
+    AuthorizationContext::for_operation(operation_spec(operation), request, RequestedVersion::Current)
 }
 
 /// Whether a statement with this effect and condition applies.
 fn statement_applies(
-    request_context: &RequestContext,
+    request_context: &AuthorizationContext,
     action: &str,
     effect: &str,
     (operator, key, value): (&str, &str, &str),
@@ -109,7 +109,7 @@ fn statement_applies(
 }
 
 /// Whether the key is known to have this value.
-fn key_has_value(request_context: &RequestContext, action: &str, key: &str, value: &str) -> bool {
+fn key_has_value(request_context: &AuthorizationContext, action: &str, key: &str, value: &str) -> bool {
     statement_applies(request_context, action, "Deny", ("StringEquals", key, value))
 }
 
@@ -123,11 +123,11 @@ fn every_key_exists_for_exactly_the_operations_that_use_it() {
             let has_key = |spec: &&OperationSpec| {
                 [RequestedVersion::Current].into_iter().chain(spec.versioned.then_some(RequestedVersion::Null)).any(
                     |version| {
-                        let request_context = RequestContext::for_operation(spec, &request, version.clone());
+                        let request_context = AuthorizationContext::for_operation(spec, &request, version.clone());
                         let is_present = |action: &&str| {
                             statement_applies(&request_context, action, "Allow", ("Null", key, "false"))
                         };
-                        spec.actions(&version).iter().any(is_present)
+                        spec.required_actions(&version).iter().any(is_present)
                     },
                 )
             };
@@ -163,7 +163,7 @@ fn an_extra_action_and_a_copy_source_see_only_their_own_keys() {
     assert!(!key_has_value(&copy, "s3:GetObject", "s3:if-match", "*"));
     assert!(!key_has_value(&copy.for_source_read(RequestedVersion::Current), "s3:PutObject", "s3:x-amz-acl", "x"));
     assert!(!key_has_value(
-        &RequestContext::from_request(&request_with_all_keys(), RequestedVersion::Current),
+        &AuthorizationContext::from_request(&request_with_all_keys(), RequestedVersion::Current),
         "s3:ListBucket",
         "s3:prefix",
         "p"
@@ -222,7 +222,7 @@ fn no_key_stays_deferred_once_the_body_or_stored_attributes_are_known() {
     let empty = build_request("", &[]);
     let bucket = Bucket::for_test(UserId([1; 16]), None, None);
     for spec in OPERATION_TABLE.iter().filter(|spec| spec.deferred != ConditionKeySet::NONE) {
-        let unresolved = RequestContext::for_operation(spec, &empty, RequestedVersion::Current);
+        let unresolved = AuthorizationContext::for_operation(spec, &empty, RequestedVersion::Current);
         let resolved = match spec.deferred {
             ConditionKeySet::ACL => unresolved.with_acl(&RequestedAcl::Nothing),
             ConditionKeySet::RETENTION | ConditionKeySet::LEGAL_HOLD => {

@@ -25,7 +25,7 @@ pub(super) struct AccessLogBudget {
 impl AccessLogBudget {
     /// Reserves `len` bytes for a bucket. Returns how many more bytes the bucket's share allows, or `None` if `len`
     /// bytes do not fit.
-    pub(super) fn reserve(&mut self, owner: UserId, bucket: BucketId, len: usize) -> Option<usize> {
+    pub(super) fn try_reserve(&mut self, owner: UserId, bucket: BucketId, len: usize) -> Option<usize> {
         let free = memory::scale_to_budget(MAX_BUFFERED_BYTES, MAX_BUFFERED_BYTES / 4).checked_sub(self.total + len)?;
         let free = free.checked_sub(self.by_owner.get(&owner).unwrap_or(&0) + len)?;
         let free = free.checked_sub(self.by_bucket.get(&bucket).unwrap_or(&0) + len)?;
@@ -36,14 +36,14 @@ impl AccessLogBudget {
         Some(free / 3)
     }
 
-    /// Releases bytes that [`Self::reserve`] granted.
+    /// Releases bytes that [`Self::try_reserve`] granted.
     pub(super) fn release(&mut self, owner: UserId, bucket: BucketId, len: usize) {
         self.total = self.total.saturating_sub(len);
         subtract_usage(&mut self.by_owner, &owner, len);
         subtract_usage(&mut self.by_bucket, &bucket, len);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.total == 0
     }
 }

@@ -83,7 +83,7 @@ impl AccessLogBuffer {
     }
 
     /// Buffers a line without blocking. Drops the line if the bucket has used up its share of the memory budget.
-    pub fn push_line(
+    pub fn buffer_or_drop_line(
         &self,
         gateway: &Gateway,
         put_object: PutLogObjectFn,
@@ -92,7 +92,7 @@ impl AccessLogBuffer {
         at_ms: u64,
         line: &[u8],
     ) {
-        let Some(free_bytes) = self.budget.lock().reserve(bucket.entry.owner, bucket.entry.id, line.len()) else {
+        let Some(free_bytes) = self.budget.lock().try_reserve(bucket.entry.owner, bucket.entry.id, line.len()) else {
             metrics::counter!("cairn_access_log_lines_lost_total").increment(1);
             return;
         };
@@ -132,7 +132,7 @@ impl AccessLogBuffer {
         let deliveries = batches.into_iter().map(|(key, batch)| deliver_batch(gateway.clone(), key.day, batch));
         let flush = timeout(flush_timeout, async {
             futures::future::join_all(deliveries).await;
-            while !self.budget.lock().is_empty() {
+            while !self.budget.lock().is_unused() {
                 sleep(Duration::from_millis(20)).await;
             }
         });

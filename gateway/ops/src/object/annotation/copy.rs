@@ -6,7 +6,7 @@ use cairn_gateway_data::{AgeTimer, GcProtection, with_current_age};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::RequestedVersion;
-use cairn_gateway_protocol::params::has_directive;
+use cairn_gateway_protocol::params::directive_equals;
 use cairn_gateway_sse::{AnnotationEncryption, DecryptedObject, ObjectEncryption};
 use cairn_storage_api::meta::command::{NewBody, NewContent};
 use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord};
@@ -26,7 +26,7 @@ const MAX_INLINE_LEN: u64 = 32 << 10;
 /// # Errors
 /// `InvalidArgument` for a directive that is neither `COPY` nor `EXCLUDE`.
 pub fn should_copy_annotations(headers: &HeaderMap) -> Result<bool, S3Error> {
-    Ok(!has_directive(headers, DIRECTIVE_HEADER, "annotation", "EXCLUDE")?)
+    Ok(!directive_equals(headers, DIRECTIVE_HEADER, "annotation", "EXCLUDE")?)
 }
 
 /// Authorizes copying annotations from `source` to `target`. Conditions on the source's tags are evaluated on the next
@@ -39,7 +39,7 @@ pub async fn authorize_annotation_copy(source: &BucketAccess, target: &BucketAcc
         RequestedVersion::Current => "s3:GetObjectAnnotation",
         RequestedVersion::Null | RequestedVersion::Id(_) => "s3:GetObjectVersionAnnotation",
     };
-    source.authorize_also(action, source.key()).await?;
+    source.authorize_extra_action_on(action, source.key()).await?;
     target.authorize_on_new_object("s3:PutObjectAnnotation").await
 }
 
@@ -82,7 +82,8 @@ impl CopiedAnnotations {
             let DecryptedObject { record, bytes, key, .. } =
                 source_encryption.decrypt_annotation(source, annotation).await?;
             let text = AnnotationText {
-                bytes: locate::locate_bytes(&record, bytes, key)?.into_stream(source.gateway().data_path(), page.group),
+                bytes: locate::to_located_range(&record, bytes, key)?
+                    .into_stream(source.gateway().data_path(), page.group),
                 len: record.size,
                 algorithm: record.checksum.map_or(checksum::DEFAULT_ALGORITHM, |checksum| checksum.algorithm),
                 may_inline: record.size <= inline_allowance,

@@ -13,7 +13,7 @@ use crate::object::metadata;
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let change = AnnotationChange::parse_and_authorize(&access, &request).await?;
     for _ in 0..MAX_ATTEMPTS {
-        let object = change.load_object().await?;
+        let object = change.load_object_checking_etag().await?;
         match access
             .submit_under_settings(&access.loaded_bucket(), |bucket| change.to_command(bucket, &object, None))
             .await?

@@ -10,7 +10,7 @@ use http::{HeaderValue, Response};
 
 use super::{AnnotationPage, insert_object_version_id, parse_annotation_name};
 use crate::object::locate;
-use crate::object::response::{insert_checksum, insert_etag};
+use crate::object::response::{insert_checksum_headers, insert_etag};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObjectAnnotation.html>
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
@@ -21,7 +21,10 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let DecryptedObject { record, bytes, key: data_key, .. } =
         encryption.decrypt_annotation(&access, annotation).await?;
     let mut response = Response::new(
-        locate::locate_bytes(&record, bytes, data_key)?.location.into_body(access.gateway().data_path(), group).await?,
+        locate::to_located_range(&record, bytes, data_key)?
+            .location
+            .into_body(access.gateway().data_path(), group)
+            .await?,
     );
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, record.size.into());
@@ -34,7 +37,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if let Some(checksum) = &record.checksum
         && mode.is_some_and(|mode| mode.as_bytes().eq_ignore_ascii_case(b"ENABLED"))
     {
-        insert_checksum(checksum, None, headers);
+        insert_checksum_headers(checksum, None, headers);
     }
     Ok(response)
 }

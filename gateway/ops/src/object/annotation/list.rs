@@ -19,7 +19,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if prefix.is_some_and(|prefix| prefix.len() > MAX_ANNOTATION_NAME_LEN || !is_printable(prefix)) {
         return Err(Code::InvalidPrefix.into());
     }
-    let after = match token.map(token::decode_token).transpose()? {
+    let after = match token.map(token::decode_continuation_token).transpose()? {
         Some(ListFrom::AfterKey(name) | ListFrom::AfterPrefix(name)) => name,
         Some(ListFrom::Start) | None => String::new(),
     };
@@ -30,22 +30,25 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     document.open("Annotations");
     for (name, LocatedObject { record, .. }) in &page.entries {
         let algorithm = record.checksum.as_ref().map(|checksum| checksum::algorithm_name(checksum.algorithm));
-        document.open("AnnotationEntry").text("AnnotationName", name).time("LastModified", record.modified_ms);
         document
-            .etag("ETag", record.etag)
-            .text_opt("ChecksumAlgorithm", algorithm)
-            .display("Size", record.size)
+            .open("AnnotationEntry")
+            .text_element("AnnotationName", name)
+            .time_element("LastModified", record.modified_ms);
+        document
+            .etag_element("ETag", record.etag)
+            .optional_element("ChecksumAlgorithm", algorithm)
+            .display_element("Size", record.size)
             .close();
     }
     let last = page.entries.last().filter(|_| page.is_truncated);
-    let next = last.map(|(name, _)| token::encode_token(&ListFrom::AfterKey(name.clone())));
+    let next = last.map(|(name, _)| token::encode_continuation_token(&ListFrom::AfterKey(name.clone())));
     document
         .close()
-        .text("Bucket", access.bucket_name())
-        .text("Key", access.key())
-        .text_opt("AnnotationPrefix", prefix);
-    document.display("MaxAnnotationResults", limit).display("AnnotationCount", page.entries.len());
-    document.text_opt("ContinuationToken", token).text_opt("NextContinuationToken", next.as_deref());
+        .text_element("Bucket", access.bucket_name())
+        .text_element("Key", access.key())
+        .optional_element("AnnotationPrefix", prefix);
+    document.display_element("MaxAnnotationResults", limit).display_element("AnnotationCount", page.entries.len());
+    document.optional_element("ContinuationToken", token).optional_element("NextContinuationToken", next.as_deref());
     let mut response = document.into_response();
     insert_object_version_id(response.headers_mut(), &access, &page.object);
     Ok(response)

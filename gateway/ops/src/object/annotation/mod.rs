@@ -98,7 +98,7 @@ impl<'a> AnnotationChange<'a> {
         }
         let bypass_governance = requests_governance_bypass(&request.headers);
         if bypass_governance {
-            access.authorize_also(BYPASS_GOVERNANCE_ACTION, access.key()).await?;
+            access.authorize_extra_action_on(BYPASS_GOVERNANCE_ACTION, access.key()).await?;
         }
         Ok(Self { access, name, if_match, bypass_governance })
     }
@@ -106,7 +106,7 @@ impl<'a> AnnotationChange<'a> {
     /// Returns the object version to annotate, if it meets `x-amz-object-if-match`. The command that changes the
     /// annotation names that version, whose ETag never changes, so the precondition still holds when the command is
     /// applied.
-    async fn load_object(&self) -> Result<VersionRecord, S3Error> {
+    async fn load_object_checking_etag(&self) -> Result<VersionRecord, S3Error> {
         let object = metadata::load_version(self.access, ByteSelection::Nothing).await?.1.record;
         let etag_matches =
             self.if_match.as_ref().is_none_or(|etag| etag == "*" || parse_etag(etag) == Some(object.etag));
@@ -151,8 +151,8 @@ impl AnnotationText {
         let content = NewContent {
             size: stored.size,
             etag: ETag { md5: stored.md5, parts: None },
-            checksum: sse::encrypt_checksum(key.as_ref(), stored.checksum.as_ref())?,
-            attributes: sse::encrypt_attributes(Some(encryption), ObjectAttributes::default(), stored.seal)?,
+            checksum: sse::encrypt_checksum_if_keyed(key.as_ref(), stored.checksum.as_ref())?,
+            attributes: sse::encrypt_attributes_if_enabled(Some(encryption), ObjectAttributes::default(), stored.seal)?,
             body: stored.body,
         };
         Ok((content, stored.checksum))

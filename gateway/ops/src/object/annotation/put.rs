@@ -14,23 +14,23 @@ use futures::{StreamExt, future, stream};
 
 use super::{AnnotationChange, AnnotationText, MAX_ATTEMPTS, insert_object_version_id};
 use crate::object::metadata;
-use crate::object::response::{insert_checksum, insert_etag};
+use crate::object::response::{insert_checksum_headers, insert_etag};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectAnnotation.html>
 pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let change = AnnotationChange::parse_and_authorize(&access, &request).await?;
     let algorithm = RequestedChecksum::from_headers(&request.headers)?.algorithm.unwrap_or(checksum::DEFAULT_ALGORITHM);
     // Check before reading the body: a policy may deny the request based on the object's tags.
-    change.load_object().await?;
-    let document = request.read_document(access.gateway()).await?;
+    change.load_object_checking_etag().await?;
+    let document = request.read_verified_body(access.gateway()).await?;
     if document.is_empty() {
-        return Err(S3Error::with(Code::InvalidRequest, "An annotation must not be empty."));
+        return Err(S3Error::with_message(Code::InvalidRequest, "An annotation must not be empty."));
     }
     std::str::from_utf8(&document).map_err(|_| Code::UnsupportedMediaType)?;
     let text = Bytes::from_owner(document);
 
     for _ in 0..MAX_ATTEMPTS {
-        let object = change.load_object().await?;
+        let object = change.load_object_checking_etag().await?;
         sse::authorize_kms_write(&access, &object.attributes)?;
         let encryption =
             AnnotationEncryption::for_stored_object(&access, &object).await?.for_new_annotation(&access).await?;
@@ -48,12 +48,12 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         {
             Ok(Some(object)) => {
                 let mut document = XmlDocument::new("PutObjectAnnotationOutput");
-                document.text("Key", access.key()).text("AnnotationName", &change.name);
+                document.text_element("Key", access.key()).text_element("AnnotationName", &change.name);
                 let mut response = document.into_response();
                 let headers = response.headers_mut();
                 insert_object_version_id(headers, &access, &object);
                 insert_etag(&content.etag, headers);
-                checksum.iter().for_each(|checksum| insert_checksum(checksum, None, headers));
+                checksum.iter().for_each(|checksum| insert_checksum_headers(checksum, None, headers));
                 sse::insert_annotation_headers(headers, &object);
                 return Ok(response);
             }

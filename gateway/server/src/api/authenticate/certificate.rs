@@ -50,10 +50,10 @@ pub(in crate::api) async fn authenticate_certificate(
 ) -> Result<Caller, S3Error> {
     trail.record_certificate(&certificate.fingerprint);
     if certificate.expires < now_ms() / 1000 {
-        return Err(S3Error::with(Code::AccessDenied, "The client certificate has expired."));
+        return Err(S3Error::with_message(Code::AccessDenied, "The client certificate has expired."));
     }
     let no_such_user = || {
-        S3Error::with(
+        S3Error::with_message(
             Code::AccessDenied,
             "The client certificate names no user who may authenticate with a certificate.",
         )
@@ -67,7 +67,7 @@ pub(in crate::api) async fn authenticate_certificate(
         lookup => lookup,
     };
     if let Some((caller, true)) = &lookup {
-        trail.record_rejection(
+        trail.record_rejected_credentials(
             RejectedCaller::from(&**caller),
             "the client certificate belongs to a disabled user".to_owned(),
         );

@@ -243,5 +243,6 @@ fn reject_duplicate_headers(headers: &HeaderMap) -> Result<(), S3Error> {
 }
 
 fn duplicate_header_error(name: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, "A request header was specified more than once.").detail("ArgumentName", name)
+    S3Error::with_message(Code::InvalidArgument, "A request header was specified more than once.")
+        .with_detail("ArgumentName", name)
 }

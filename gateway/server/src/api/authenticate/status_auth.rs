@@ -34,7 +34,7 @@ pub(super) fn fall_back_to_configured_root(
             Some(error) => error,
         },
         Err(error) if error.code != Code::ServiceUnavailable => return Err(error),
-        Err(_) => S3Error::with(Code::ServiceUnavailable, NO_USERS_MESSAGE),
+        Err(_) => S3Error::with_message(Code::ServiceUnavailable, NO_USERS_MESSAGE),
     };
     gateway.find_status_credentials(access_key).ok_or(error)
 }

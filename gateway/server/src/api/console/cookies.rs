@@ -57,7 +57,7 @@ pub(super) fn set_login_cookies(
     let parts: Vec<_> = sealed.as_bytes().chunks(MAX_COOKIE_LEN).map(String::from_utf8_lossy).collect();
     let [first, rest @ ..] = &parts[..] else { return Err(Code::InternalError.into()) };
     if rest.is_empty() {
-        return LOGIN_COOKIE.set_on(response, first, seconds, is_secure);
+        return LOGIN_COOKIE.append_to_response(response, first, seconds, is_secure);
     }
     if let Err(error) =
         server.gateway.cluster_level().require(ClusterLevel::V2, "a console login with this many groups")
@@ -66,9 +66,9 @@ pub(super) fn set_login_cookies(
         return Err(Code::PackedPolicyTooLarge.into());
     }
     for (cookie, part) in LOGIN_OVERFLOW_COOKIES.get(..rest.len()).ok_or(Code::PackedPolicyTooLarge)?.iter().zip(rest) {
-        response = cookie.set_on(response, part, seconds, is_secure)?;
+        response = cookie.append_to_response(response, part, seconds, is_secure)?;
     }
-    LOGIN_COOKIE.set_on(response, &format!("{}.{first}", rest.len()), seconds, is_secure)
+    LOGIN_COOKIE.append_to_response(response, &format!("{}.{first}", rest.len()), seconds, is_secure)
 }
 
 /// Clears the cookies of a login.
@@ -81,7 +81,9 @@ pub(super) fn clear_login_cookies(
         .iter()
         .filter(|cookie| !cookie.request_values(server, head).is_empty())
         .chain([&LOGIN_COOKIE]);
-    cookies.try_fold(response, |response, cookie| cookie.set_on(response, "", 0, browser_uses_tls(server, head)))
+    cookies.try_fold(response, |response, cookie| {
+        cookie.append_to_response(response, "", 0, browser_uses_tls(server, head))
+    })
 }
 
 impl ConsoleCookie {
@@ -97,7 +99,13 @@ impl ConsoleCookie {
         prefixes.into_iter().flatten().flat_map(values_with_prefix).collect()
     }
 
-    pub fn set_on(&self, mut response: Response<Body>, value: &str, seconds: u64, is_secure: bool) -> HandlerResult {
+    pub fn append_to_response(
+        &self,
+        mut response: Response<Body>,
+        value: &str,
+        seconds: u64,
+        is_secure: bool,
+    ) -> HandlerResult {
         let Self { name, same_site } = self;
         let (prefix, path) = if is_secure { ("__Host-", "/; Secure") } else { ("", "/_cairn/console") };
         let cookie = format!("{prefix}{name}={value}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite={same_site}");

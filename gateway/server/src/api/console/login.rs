@@ -30,7 +30,7 @@ const LOGIN_FORM_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn charge_login_attempt(server: &ServerState, head: &request::Parts) -> Result<(), S3Error> {
     let Some(origin) = server.client_origin(head) else { return Ok(()) };
     let result = server.gateway.admit_login_attempt(|| RateLimitKey::Address(client_limit_key(origin.address)));
-    result.map_err(|error| S3Error::with(error.code, t("Too many attempts. Try again in a few seconds.")))
+    result.map_err(|error| S3Error::with_message(error.code, t("Too many attempts. Try again in a few seconds.")))
 }
 
 /// Counts a login attempt and reads its form.
@@ -60,7 +60,7 @@ pub(super) async fn complete_login(
     let trail = exchange.trail();
     let sealed = login.seal(&server.gateway.settings().keyring)?;
     let (caller, access_key) = login.resolve_caller(&server.gateway).await?.ok_or(Code::AccessDenied)?;
-    tracing::info!(request_id = exchange.id(), access_key, arn = caller.arn(), "user logged in to the console");
+    tracing::info!(request_id = exchange.request_id(), access_key, arn = caller.arn(), "user logged in to the console");
     trail.record_access_key(&access_key);
     trail.record_caller(&caller);
     if is_secure {
@@ -77,7 +77,7 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
     let gateway = &exchange.server.gateway;
     let head = &head;
     let trail = exchange.trail();
-    exchange.set_operation("ConsoleLogin");
+    exchange.set_operation_name("ConsoleLogin");
     let form = read_login_form(server, head, body).await?;
     let field = |name: &str| form.get(name).unwrap_or_default().trim();
     let next = url_after_login(&form);
@@ -88,7 +88,9 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
                 record_rejected_credentials(&signer, gateway, &trail);
             }
             let error = match error.code {
-                Code::AccessDenied => S3Error::with(error.code, t("The access key or the secret key is wrong.")),
+                Code::AccessDenied => {
+                    S3Error::with_message(error.code, t("The access key or the secret key is wrong."))
+                }
                 _ => error,
             };
             trail.record_page_error(&error);

@@ -48,7 +48,7 @@ static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
         .route(READ_METHODS, "language/{*tag}", async |PathParams([tag]), headers: HeaderMap| {
             language::switch_language(&tag, &headers)
         })
-        .layer(from_fn(localize))
+        .layer(from_fn(run_localized_with_error_page))
         .layer(SetMultipleResponseHeadersLayer::if_not_present(headers.collect()))
         .build()
 });
@@ -76,22 +76,25 @@ pub(super) fn console_path(target: &RequestTarget) -> Option<&str> {
 }
 
 pub(super) fn handle(incoming: IncomingRequest) -> BoxFuture<'static, HandlerResult> {
-    incoming.exchange.set_operation("Console");
+    incoming.exchange.set_operation_name("Console");
     let path = console_path(&incoming.target).unwrap_or_default().to_owned();
     incoming.route_to(&ROUTER, &path)
 }
 
 /// Handles a request to the console's own port that is not for the console.
 pub(super) fn refuse_other_apis(IncomingRequest { exchange, head, .. }: &IncomingRequest) -> HandlerResult {
-    exchange.set_operation("Console");
+    exchange.set_operation_name("Console");
     if head.uri.path() == "/" && !head.headers.contains_key(AUTHORIZATION) {
         return login::redirect_to(login::CONSOLE_ROOT);
     }
-    Err(S3Error::with(Code::InvalidRequest, "This port serves the console only. Send S3 requests to the S3 port."))
+    Err(S3Error::with_message(
+        Code::InvalidRequest,
+        "This port serves the console only. Send S3 requests to the S3 port.",
+    ))
 }
 
 /// Runs a request in the browser's language, and shows an error as a page unless a script made the request.
-async fn localize(exchange: Exchange, request: Request, next: Next) -> HandlerResult {
+async fn run_localized_with_error_page(exchange: Exchange, request: Request, next: Next) -> HandlerResult {
     let wants_page = request.headers().get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
     let language = Language::from_headers(request.headers());
     let respond = async move {

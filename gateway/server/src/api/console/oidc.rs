@@ -37,7 +37,7 @@ pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, b
     let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let result = OidcLoginAttempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
     let redirect = result.map_err(explain_login_error)?;
-    OIDC_ATTEMPT_COOKIE.set_on(
+    OIDC_ATTEMPT_COOKIE.append_to_response(
         console::redirect_page(&redirect.url)?,
         &redirect.sealed_attempt,
         OIDC_LOGIN_TIMEOUT_SECONDS,
@@ -54,8 +54,8 @@ pub(super) async fn finish_oidc_login(
     let gateway = &exchange.server.gateway;
     let head = &head;
     let query = &target.query;
-    exchange.set_operation("ConsoleLogin");
-    let denied = |message| S3Error::with(Code::AccessDenied, message);
+    exchange.set_operation_name("ConsoleLogin");
+    let denied = |message| S3Error::with_message(Code::AccessDenied, message);
     // Anyone can send this request, so the warning is subject to the per-address login rate limit.
     if let Some(error) = query.get("error")
         && charge_login_attempt(server, head).is_ok()
@@ -70,9 +70,9 @@ pub(super) async fn finish_oidc_login(
     let attempt =
         attempt.ok_or_else(|| denied(t("This login was not begun in this browser, or took too long. Try again.")))?;
     charge_login_attempt(server, head)?;
-    let login = attempt.finish(gateway, code).await.map_err(explain_login_error)?;
+    let login = attempt.exchange_code_for_login(gateway, code).await.map_err(explain_login_error)?;
     let is_secure = attempt.redirect_uri.starts_with("https:");
-    let response = OIDC_ATTEMPT_COOKIE.set_on(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
+    let response = OIDC_ATTEMPT_COOKIE.append_to_response(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
     complete_login(&exchange, response, &login, is_secure).await.map_err(explain_login_error)
 }
 
@@ -92,5 +92,5 @@ fn explain_login_error(error: S3Error) -> S3Error {
         }
         _ => return error,
     };
-    S3Error::with(error.code, message)
+    S3Error::with_message(error.code, message)
 }

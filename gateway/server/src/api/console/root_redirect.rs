@@ -27,7 +27,7 @@ pub(in crate::api) fn redirect_from_root(incoming: &IncomingRequest, host: &str)
         }
         PortRole::Both | PortRole::Console(_) => CONSOLE_ROOT.to_owned(),
     };
-    exchange.set_operation("Console");
+    exchange.set_operation_name("Console");
     // No cache may give this response to an S3 client, or to a browser that used another host name.
     let response = Response::builder().status(StatusCode::SEE_OTHER).header(CACHE_CONTROL, "no-store");
     response.header(LOCATION, location).body(Body::empty()).ok()

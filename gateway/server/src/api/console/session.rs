@@ -39,19 +39,19 @@ pub(super) async fn require_same_origin(exchange: Exchange, request: Request, ne
 
 /// Supplies the [`ConsoleRequest`] that pages extract, or shows the login page instead.
 pub(super) async fn require_login(mut incoming: IncomingRequest, next: Next) -> HandlerResult {
-    let Some(request) = authenticate_browser(&mut incoming).await? else { return login_page(&incoming) };
+    let Some(request) = authenticate_browser(&mut incoming).await? else { return serve_login_page(&incoming) };
     let token = request.login.csrf_token();
     let operation = request.operation_name_getter();
     let IncomingRequest { exchange, mut head, body, .. } = incoming;
     TakeOnce::insert(&mut head.extensions, request);
     let response = console::CSRF_TOKEN.scope(token, next.run(Request::from_parts(head, body))).await;
-    exchange.set_operation(operation());
+    exchange.set_operation_name(operation());
     Ok(response)
 }
 
 pub(super) async fn log_out(mut incoming: IncomingRequest) -> HandlerResult {
     if let Some(request) = authenticate_browser(&mut incoming).await? {
-        incoming.exchange.set_operation("ConsoleLogout");
+        incoming.exchange.set_operation_name("ConsoleLogout");
         request.login.log_out(&request.gateway, &request.caller);
     }
     clear_login_cookies(&incoming.exchange.server, &incoming.head, redirect_to(CONSOLE_ROOT)?)
@@ -74,7 +74,7 @@ async fn authenticate_browser(
     let mut request = ConsoleRequest::new(
         server.gateway.clone(),
         user,
-        exchange.id().into(),
+        exchange.request_id().into(),
         trail,
         head,
         path,
@@ -86,9 +86,9 @@ async fn authenticate_browser(
     Ok(Some(request))
 }
 
-fn login_page(IncomingRequest { exchange, head, target, .. }: &IncomingRequest) -> HandlerResult {
+fn serve_login_page(IncomingRequest { exchange, head, target, .. }: &IncomingRequest) -> HandlerResult {
     if !is_read(&head.method) {
-        return Err(S3Error::with(Code::AccessDenied, t("You are not logged in any more.")));
+        return Err(S3Error::with_message(Code::AccessDenied, t("You are not logged in any more.")));
     }
     authenticate::charge_rate_limit(&exchange.server, &CallerIdentity::anonymous(), "", head)?;
     let next = head.uri.path_and_query().map_or("", |next| next.as_str());
@@ -115,14 +115,14 @@ async fn find_valid_login(
     let keyring = &server.gateway.settings().keyring;
     let mut ended_login = None;
     for sealed in sealed_logins(server, head) {
-        let Some(login) = ConsoleLogin::unseal(keyring, &sealed) else { continue };
+        let Some(login) = ConsoleLogin::unseal_if_unexpired(keyring, &sealed) else { continue };
         match login.resolve_caller(&server.gateway).await? {
             Some((caller, access_key)) => return Ok(Some(ValidLogin { login, caller, access_key })),
             None => ended_login = Some(login),
         }
     }
     if let Some(login) = ended_login.filter(|login| login.guest_name().is_none()) {
-        let signer = login.signer(&server.gateway)?;
+        let signer = login.build_signer_credentials(&server.gateway)?;
         if server.gateway.users().key_status(&signer.access_key).is_some_and(|status| status.problem.is_some()) {
             record_rejected_credentials(&signer, &server.gateway, trail);
         }
@@ -164,10 +164,10 @@ async fn check_csrf_token(request: &mut ConsoleRequest, head: &request::Parts, b
         request.form =
             console::read_form(&request.gateway, &request.caller, &head.headers, body, console::MAX_FORM_LEN).await?;
     }
-    if request.login.has_csrf_token(in_header.unwrap_or(request.form_field("csrf").as_bytes())) {
+    if request.login.has_csrf_token(in_header.unwrap_or(request.form_field_or_empty("csrf").as_bytes())) {
         return Ok(());
     }
-    Err(S3Error::with(Code::AccessDenied, t("This page belongs to another login. Reload it and try again.")))
+    Err(S3Error::with_message(Code::AccessDenied, t("This page belongs to another login. Reload it and try again.")))
 }
 
 /// Checks that the request comes from a page of this host. Over TLS, that page must have been loaded over TLS too.
@@ -186,7 +186,7 @@ fn check_origin<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error>
     let message = t(
         "The request does not come from a page of this host. A proxy in front of Cairn must forward the Host header.",
     );
-    Err(S3Error::with(Code::AccessDenied, message))
+    Err(S3Error::with_message(Code::AccessDenied, message))
 }
 
 #[test]

@@ -12,14 +12,18 @@ use crate::exchange::ExchangeFacts;
 /// Called before authentication, so that the log has refused requests too.
 pub(super) fn begin_bucket_entry(incoming: &IncomingRequest, route: &'static OperationSpec) {
     if let Some(log_target) = AccessLogTarget::for_bucket(&incoming.exchange.server.gateway, &incoming.target.bucket) {
-        get_or_create_entry(incoming, route, &mut incoming.exchange.facts()).log = Some(log_target);
+        get_or_create_entry(incoming, route, &mut incoming.exchange.lock_facts()).log = Some(log_target);
     }
 }
 
-pub(super) fn record_caller(incoming: &IncomingRequest, route: &'static OperationSpec, auth: &Authentication) {
+pub(super) fn record_caller_in_access_log(
+    incoming: &IncomingRequest,
+    route: &'static OperationSpec,
+    auth: &Authentication,
+) {
     let source =
         LoggedCopySource::for_request(&incoming.exchange.server.gateway, route.operation, &incoming.head.headers);
-    let mut facts = incoming.exchange.facts();
+    let mut facts = incoming.exchange.lock_facts();
     if let Some(source) = source {
         get_or_create_entry(incoming, route, &mut facts).source = Some(source);
     }
@@ -51,7 +55,7 @@ fn get_or_create_entry<'f>(
             caller: None,
             signature: None,
         };
-        let id = exchange.id().to_owned();
+        let id = exchange.request_id().to_owned();
         let host_id = exchange.server.host_id.clone();
         let outcome = LoggedOutcome { id, host_id, at_ms: now_ms(), ..LoggedOutcome::default() };
         Box::new(AccessLogEntry::new(

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderValue, header};
 use super::header_support;
 use crate::api::authenticate;
 use crate::state::DISCOVERY_REGION;
-use crate::warnings::may_warn;
+use crate::warnings::try_admit_warning;
 
 const ACL_HEADER: &str = "x-amz-acl";
 
@@ -58,7 +58,7 @@ pub(crate) fn add_acl_advice(gateway: &Gateway, mut error: S3Error, operation: &
     };
     if is_acl_refusal && !gateway.has_minio_defaults() {
         error.message = Some(format!("{}. {ACL_ADVICE}", error.message().trim_end_matches('.')));
-        if may_warn("acl") {
+        if try_admit_warning("acl") {
             tracing::warn!(operation, bucket, advice = ACL_ADVICE, "refused a request that sets an ACL");
         }
     }
@@ -91,8 +91,8 @@ pub(super) fn reject_minio_replication(route: &OperationSpec, headers: &HeaderMa
     if !is_checked || !agent().contains(" minio-replication-target/") {
         return Ok(());
     }
-    if may_warn("replication") {
+    if try_admit_warning("replication") {
         tracing::warn!(advice = REPLICATION_REFUSAL, "refused a request from MinIO's replication");
     }
-    Err(S3Error::with(Code::InvalidRequest, REPLICATION_REFUSAL))
+    Err(S3Error::with_message(Code::InvalidRequest, REPLICATION_REFUSAL))
 }

@@ -33,7 +33,7 @@ pub(super) fn check_upload_range(
     }
     let message = "An upload cannot be resumed with Content-Range, because the fragment would replace the whole object \
                    or part. Send all of it without that header (with curl, omit -C), or use a multipart upload.";
-    Err(S3Error::with(Code::InvalidRequest, message).detail("Header", "Content-Range"))
+    Err(S3Error::with_message(Code::InvalidRequest, message).with_detail("Header", "Content-Range"))
 }
 
 struct ContentRangeHeader {

@@ -36,7 +36,7 @@ pub(super) fn rewrite_target(arn: &str, target: &RequestTarget, headers: &Header
     let is_name = |name: &&str| name.starts_with(char::is_alphanumeric) && !name.contains('/');
     let bucket = arn.strip_prefix("arn:aws:s3:::").filter(is_name);
     let bucket = bucket.ok_or_else(|| {
-        S3Error::with(Code::InvalidURI, "The ARN does not identify a bucket. Use arn:aws:s3:::BUCKET.")
+        S3Error::with_message(Code::InvalidURI, "The ARN does not identify a bucket. Use arn:aws:s3:::BUCKET.")
     })?;
     let mut query = target.query.clone();
     query.0.push((RESOURCE_TAGS.to_owned(), String::new()));

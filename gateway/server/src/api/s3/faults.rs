@@ -45,12 +45,13 @@ pub(super) async fn dispatch_with_faults(
     finish: impl FnOnce(Response<Body>) -> HandlerResult,
 ) -> HandlerResult {
     let gateway = &exchange.server.gateway;
-    let fault = select_fault(gateway, route, &request);
+    let fault = match_fault_and_count_hit(gateway, route, &request);
     let is_head = request.method == Method::HEAD;
-    let operation = async move { finish(cairn_gateway_ops::dispatch::dispatch(gateway, route, request).await?) };
+    let operation =
+        async move { finish(cairn_gateway_ops::dispatch::authorize_and_dispatch(gateway, route, request).await?) };
     let Some(InjectedFault { rule_id, delay, failure }) = fault else { return operation.await };
     tracing::info!(
-        request_id = exchange.id(),
+        request_id = exchange.request_id(),
         rule = rule_id,
         operation = route.operation.as_str(),
         "injecting a fault"
@@ -88,10 +89,14 @@ pub(super) async fn dispatch_with_faults(
 
 /// Returns the fault for a request. Anonymous requests get none, so that they cannot use up the number of requests that
 /// a rule may affect.
-fn select_fault(gateway: &Gateway, route: &OperationSpec, request: &GatewayRequest) -> Option<InjectedFault> {
+fn match_fault_and_count_hit(
+    gateway: &Gateway,
+    route: &OperationSpec,
+    request: &GatewayRequest,
+) -> Option<InjectedFault> {
     let faults = gateway.fault_rules().filter(|_| !request.caller.is_anonymous())?;
     let key = if request.key.is_empty() { request.query.get("prefix").unwrap_or_default() } else { &request.key };
-    faults.match_request(route.operation, &request.bucket, key)
+    faults.match_and_count_hit(route.operation, &request.bucket, key)
 }
 
 /// Returns the length of a response's body in bytes, or 0 if it is unknown.

@@ -125,7 +125,7 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
             lineage::SNOWBALL_HEADER
                 if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(spec, headers) =>
             {
-                return Err(S3Error::with(Code::NotImplemented, SNOWBALL_REFUSAL).detail("Header", name));
+                return Err(S3Error::with_message(Code::NotImplemented, SNOWBALL_REFUSAL).with_detail("Header", name));
             }
             "x-amz-storage-class" => storage_class::validate_header(value)?,
             "x-amz-bucket-namespace" if value.as_bytes() != b"global" => return Err(not_implemented(name)),
@@ -214,7 +214,7 @@ fn is_condition_or_checksum(name: &str) -> bool {
 const OWNER_ONLY_ACLS: &[&[u8]] = &[b"", b"private", b"bucket-owner-full-control"];
 
 fn not_implemented(header: &str) -> S3Error {
-    S3Error::new(Code::NotImplemented).detail("Header", header)
+    S3Error::new(Code::NotImplemented).with_detail("Header", header)
 }
 
 #[cfg(test)]

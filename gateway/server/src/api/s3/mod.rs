@@ -13,7 +13,7 @@ use cairn_gateway_core::identity::CallerIdentity;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_core::trace::EndlessResponse;
-use cairn_gateway_ops::dispatch::dispatch;
+use cairn_gateway_ops::dispatch::authorize_and_dispatch;
 use cairn_gateway_ops::listener::PendingEventStream;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::Operation;
@@ -32,7 +32,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let server = &*exchange.server;
     let gateway = &exchange.server.gateway;
     if let Some(arn) = control::tagging_arn(&incoming.target, &incoming.head.headers) {
-        exchange.facts().error_format = ErrorFormat::Control;
+        exchange.lock_facts().error_format = ErrorFormat::Control;
         incoming.target = control::rewrite_target(arn, &incoming.target, &incoming.head.headers)?;
         exchange.trail().record_target(&incoming.head.method, &incoming.target);
     }
@@ -40,25 +40,25 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let target = &incoming.target;
     exchange.set_resource(&target.bucket, &target.key);
     if cors::is_preflight(gateway, head, target) {
-        exchange.set_operation("Preflight");
+        exchange.set_operation_name("Preflight");
         authenticate::charge_rate_limit(server, &CallerIdentity::anonymous(), "", head)?;
         return Box::pin(cors::handle_preflight(gateway, head, target)).await;
     }
     let cross_origin = CrossOriginRequest::from_request(head, target).map(Box::new);
     let is_cross_origin = cross_origin.is_some();
     let header_count = head.headers.len();
-    exchange.facts().cross_origin = cross_origin;
-    let route = router::route(&head.method, target, &head.headers).ok();
+    exchange.lock_facts().cross_origin = cross_origin;
+    let route = router::find_operation(&head.method, target, &head.headers).ok();
     let mut rules = &server.signature_rules;
     if let Some(route) = route {
-        exchange.set_operation(route.operation.as_str());
-        exchange.facts().kind = Some(if head.method.is_safe() { ReadOrWrite::Read } else { ReadOrWrite::Write });
+        exchange.set_operation_name(route.operation.as_str());
+        exchange.lock_facts().kind = Some(if head.method.is_safe() { ReadOrWrite::Read } else { ReadOrWrite::Write });
         access_log::begin_bucket_entry(&incoming, route);
         if post::is_form_upload(route, head, target) {
             return Box::pin(post::handle(route, incoming)).await;
         }
         if compatibility::is_region_discovery(route, &head.headers) {
-            (exchange.facts().is_region_discovery, rules) = (true, &server.discovery_rules);
+            (exchange.lock_facts().is_region_discovery, rules) = (true, &server.discovery_rules);
         }
     }
 
@@ -77,16 +77,17 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
 
     // Route again if authentication added headers from a presigned query, such as the copy source.
     let route = route.filter(|_| head.headers.len() == header_count);
-    let route = route.map_or_else(|| router::route(&head.method, target, &head.headers), Ok).map_err(|error| {
-        // Do not reveal routing errors to anonymous callers.
-        if auth.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
-    })?;
-    exchange.set_operation(route.operation.as_str());
+    let route =
+        route.map_or_else(|| router::find_operation(&head.method, target, &head.headers), Ok).map_err(|error| {
+            // Do not reveal routing errors to anonymous callers.
+            if auth.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
+        })?;
+    exchange.set_operation_name(route.operation.as_str());
     trail.record_operation(route.operation.as_str());
     compatibility::reject_minio_replication(route, &head.headers)?;
     compatibility::check_headers(gateway, route, &head.headers)?;
-    exchange.facts().bucket.clone_from(&target.bucket);
-    access_log::record_caller(&incoming, route, &auth);
+    exchange.lock_facts().bucket.clone_from(&target.bucket);
+    access_log::record_caller_in_access_log(&incoming, route, &auth);
 
     let certificate = incoming.head.extensions.remove();
     let request = GatewayRequest {
@@ -98,7 +99,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let is_download = route.operation == Operation::GetObject;
     let needs_sandbox = is_download && gateway.settings().console && !request.virtual_host;
     let mut response = match gateway.fault_rules() {
-        None => dispatch(gateway, route, request).await?,
+        None => authorize_and_dispatch(gateway, route, request).await?,
         Some(_) => Box::pin(faults::dispatch_with_faults(&exchange, route, request, Ok)).await?,
     };
     if let Some(listening) = response.extensions_mut().remove::<PendingEventStream>() {

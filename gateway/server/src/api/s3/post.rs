@@ -11,7 +11,7 @@ use cairn_gateway_core::audit::AuditTrail;
 use cairn_gateway_core::identity::{Caller, CallerIdentity, SignerCredentials};
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult, SignatureFacts, SignedPayloadKind};
 use cairn_gateway_iam::sts::resolve_and_record_signer;
-use cairn_gateway_ops::dispatch::dispatch;
+use cairn_gateway_ops::dispatch::authorize_and_dispatch;
 use cairn_gateway_ops::multipart::complete::object_url;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::auth::{FormSignatureError, PayloadEncoding, SignedForm};
@@ -67,14 +67,14 @@ pub(super) async fn handle(
     let max_len = rest.ok_or(Code::IncompleteBody)?.min(*lengths.end());
     let headers = fields.to_headers(&head.headers, max_len)?;
     header_support::check_headers_supported(route, &headers)?;
-    exchange.facts().bucket.clone_from(&target.bucket);
+    exchange.lock_facts().bucket.clone_from(&target.bucket);
     trail.record_target(&head.method, &RequestTarget { key: key.clone(), ..target.clone() });
     // Drop the query: it is unsigned, and an `uploadId` in it would get the form authorized as a part upload.
     let target = RequestTarget { key, query: Default::default(), ..target };
     let file = Body::from_stream(FormFileReader::new(&delimiter, file_start.rest, body).into_stream(lengths));
     let request = IncomingRequest { exchange: exchange.clone(), head, target, body: file }.into_request(caller);
     let request = GatewayRequest { signature, headers: headers.into(), payload: PayloadEncoding::UpTo, ..request };
-    if let Some(entry) = &mut exchange.facts().access_log {
+    if let Some(entry) = &mut exchange.lock_facts().access_log {
         (entry.seen.key, entry.seen.caller) = (request.key.clone(), Some(request.caller.clone()));
         entry.seen.signature = request.signature;
     }
@@ -85,7 +85,7 @@ pub(super) async fn handle(
         let finish = |response| uploaded.success_response(&fields, response);
         return Box::pin(faults::dispatch_with_faults(&exchange, route, request, finish)).await;
     }
-    uploaded.success_response(&fields, dispatch(gateway, route, request).await?)
+    uploaded.success_response(&fields, authorize_and_dispatch(gateway, route, request).await?)
 }
 
 /// Reads the fields that precede the file, and returns them with the number of bytes read.
@@ -96,7 +96,7 @@ async fn read_fields(body: &mut Body, delimiter: &[u8]) -> Result<(FormFileStart
         let frame = body.frame().await.ok_or(Code::IncompleteBody)?;
         let Ok(bytes) = frame.map_err(|error| body_read_error(&error))?.into_data() else { continue };
         bytes_read += bytes.len() as u64;
-        if let Some(file_start) = parser.push(&bytes)? {
+        if let Some(file_start) = parser.feed_until_file(&bytes)? {
             return Ok((file_start, bytes_read));
         }
     }
@@ -171,8 +171,11 @@ impl UploadedObject {
         };
         if response.status() == StatusCode::CREATED {
             let mut document = XmlDocument::without_namespace("PostResponse");
-            document.text("Location", &self.location).text("Bucket", &self.bucket).text("Key", &self.key);
-            document.text("ETag", &etag);
+            document
+                .text_element("Location", &self.location)
+                .text_element("Bucket", &self.bucket)
+                .text_element("Key", &self.key);
+            document.text_element("ETag", &etag);
             let (head, body) = document.into_response().into_parts();
             response.headers_mut().extend(head.headers);
             *response.body_mut() = body;

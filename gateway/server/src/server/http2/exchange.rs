@@ -75,7 +75,7 @@ where
     });
     let Some(response) = handled.await else { return StreamOutcome::Reset };
     let pace = MinRateTimer::new(limits.min_rate, limits.write_window)
-        .with_shutdown(shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
+        .with_shutdown_stall_limit(shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
     // When curl sees the headers of an error response it ends its upload early, and h2 then resets the stream. Queue
     // the headers and body together before the connection is polled again, so that the error body is not lost.
     let frame_lock = receiver.is_open().then_some(frame_lock);
@@ -84,7 +84,7 @@ where
         .await
     {
         Ok(sent) => {
-            receiver.linger(limits.min_rate, shutdown_token).await;
+            receiver.drain_after_response(limits.min_rate, shutdown_token).await;
             if sent > MAX_FINAL_FRAME_LEN as u64 { StreamOutcome::LongResponseSent } else { StreamOutcome::Responded }
         }
         Err(error) => {

@@ -80,7 +80,7 @@ impl Http2Connection<'_> {
     {
         let batch = BatchedStream::new(stream);
         match batch.run_and_flush(self.accept_streams(&batch, handler)).await {
-            Ok(Ok(Some(activity))) => self.linger(&batch, activity).await,
+            Ok(Ok(Some(activity))) => self.drain_before_close(&batch, activity).await,
             Ok(Ok(None)) => {}
             Ok(Err(error)) => tracing::debug!(%error, peer = %self.address, "a connection ended with an error"),
             Err(error) => tracing::debug!(%error, peer = %self.address, "failed to write to HTTP/2 connection"),
@@ -88,7 +88,7 @@ impl Http2Connection<'_> {
     }
 
     /// Keeps reading, because a window update sent to a closed socket resets it, which can lose the end of a response.
-    async fn linger(&self, mut batch: &BatchedStream, activity: ConnectionActivity) {
+    async fn drain_before_close(&self, mut batch: &BatchedStream, activity: ConnectionActivity) {
         let mut stalled_at = activity.deadline_after(SHUTDOWN_LINGER_TIMEOUT, SHUTDOWN_STALL_TIMEOUT);
         let mut scratch = [0; 1 << 10];
         let reading = async {

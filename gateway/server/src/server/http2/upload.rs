@@ -111,9 +111,9 @@ impl FrameReceiver {
 
     /// Keeps receiving the request body after the response was sent, for clients that read the response only after
     /// finishing their upload. Stops if the client falls below `min_rate` bytes per second.
-    pub(super) async fn linger(mut self, min_rate: u64, shutdown_token: ShutdownToken) {
-        let mut pace =
-            MinRateTimer::new(min_rate, LINGER_STALL_TIMEOUT).with_shutdown(shutdown_token, SHUTDOWN_LINGER_TIMEOUT);
+    pub(super) async fn drain_after_response(mut self, min_rate: u64, shutdown_token: ShutdownToken) {
+        let mut pace = MinRateTimer::new(min_rate, LINGER_STALL_TIMEOUT)
+            .with_shutdown_stall_limit(shutdown_token, SHUTDOWN_LINGER_TIMEOUT);
         let rest = poll_fn(|cx| {
             loop {
                 match self.poll_receive(cx) {

@@ -73,8 +73,8 @@ pub struct RetryingClient {
 
 impl RetryingClient {
     /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
-    pub(super) fn connect(endpoint: &AdminEndpoint) -> Result<Self> {
-        let store = endpoint.connect()?.with_session_token(endpoint.session_token());
+    pub(super) fn for_endpoint(endpoint: &AdminEndpoint) -> Result<Self> {
+        let store = endpoint.create_client()?.with_session_token(endpoint.session_token());
         Ok(Self {
             store,
             timeout: endpoint.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into),
@@ -82,9 +82,9 @@ impl RetryingClient {
         })
     }
 
-    /// Like [`Self::connect`], for root's keys, which have no session token.
+    /// Like [`Self::for_endpoint`], for root's keys, which have no session token.
     pub(crate) fn connect_as_root(endpoint: &AdminEndpoint) -> Result<Self> {
-        let client = Self::connect(endpoint)?;
+        let client = Self::for_endpoint(endpoint)?;
         Ok(Self { store: client.store.with_session_token(None), ..client })
     }
 
@@ -99,7 +99,7 @@ impl RetryingClient {
         region: &str,
     ) -> Result<Self> {
         // An IP address is under no `--domain`, so it never names a bucket.
-        let base = endpoint::parse_url("http://127.0.0.1")?;
+        let base = endpoint::parse_http_url("http://127.0.0.1")?;
         let keys = (access_key.to_owned(), secret_key.to_owned());
         let store = RemoteStore::with_client(
             endpoint::build_http_client(&base, &ConnectOptions::default())?,
@@ -111,7 +111,7 @@ impl RetryingClient {
     }
 
     /// Sends a request, and retries on throttling and transient failures. Returns the response body.
-    pub(crate) async fn send(&self, call: &UnsignedRequest) -> Result<Bytes> {
+    pub(crate) async fn send_with_retries(&self, call: &UnsignedRequest) -> Result<Bytes> {
         let mut failures = 0;
         let mut backoff = ThrottleBackoff::default();
         loop {

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use cairn_gateway_admin_types::identities::{SecretProof, UserDetails, VerifyKeyResponse};
 use cairn_gateway_admin_types::{call, routes};
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
-use cairn_gateway_protocol::bucket_settings::{describe_setting, is_configured};
+use cairn_gateway_protocol::bucket_settings::{differs_from_default, setting_names};
 use cairn_gateway_protocol::lock::read_lock_configuration;
-use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
+use cairn_gateway_protocol::xml::{
+    parse_cors_xml, parse_lifecycle_xml, parse_versioning_xml, read_public_access_block,
+};
 use cairn_gateway_remote::{MAX_BUCKETS, error_status, read_bucket_names, s3_error_code};
 use cairn_storage_api::meta::record::{BucketSetting, Quota, Versioning};
 use http::{Method, StatusCode};
@@ -26,50 +28,51 @@ use super::section::dotted_key;
 pub(super) async fn read_for_declared(client: &RetryingClient, declared: &DeclaredState) -> Result<CurrentState> {
     let mut current = CurrentState::default();
     for (name, key) in &declared.keys {
-        let state = verify_key(client, name, key.secret.as_ref().map_or("", |secret| secret.as_str())).await?;
+        let state =
+            fetch_key_and_match_secret(client, name, key.secret.as_ref().map_or("", |secret| secret.as_str())).await?;
         current.keys.extend(state.map(|state| (name.clone(), state)));
     }
     if declared.keys.is_empty() && !declared.users.is_empty() {
         // Fail before the first change if the caller or the gateway could not create users.
-        verify_key(client, "-", "").await?;
+        fetch_key_and_match_secret(client, "-", "").await?;
     }
     let users: BTreeSet<_> = declared.users.keys().chain(declared.keys.values().map(|key| &key.user)).collect();
     for name in users {
-        read_user(client, name, &mut current).await?;
+        fetch_user_into(client, name, &mut current).await?;
     }
     if !(declared.users.is_empty() && declared.groups.is_empty() && declared.policies.is_empty()) {
         read_groups_and_policies(client, &mut current).await?;
     }
     for (name, bucket) in &declared.buckets {
-        let state = read_bucket(client, name, Some(bucket)).await?;
+        let state = fetch_bucket_settings(client, name, Some(bucket)).await?;
         current.buckets.extend(state.map(|state| (name.clone(), state)));
     }
     Ok(current)
 }
 
 /// Reads all buckets, users, groups and policies. Keys are listed with their users.
-pub(super) async fn read_all(client: &RetryingClient) -> Result<CurrentState> {
+pub(super) async fn fetch_current_state(client: &RetryingClient) -> Result<CurrentState> {
     let list = call_api(client, routes::users()).await.context("failed to list the users")?;
     // The list includes root only if root is the caller.
     let mut current =
         CurrentState { may_lack_buckets: !list.users.iter().any(|user| user.root), ..CurrentState::default() };
     for user in list.users.iter().filter(|user| !user.root) {
-        read_user(client, &user.name, &mut current).await?;
+        fetch_user_into(client, &user.name, &mut current).await?;
     }
     read_groups_and_policies(client, &mut current).await?;
     for name in list_bucket_names(client).await.context("failed to list the buckets")? {
-        let state = read_bucket(client, &name, None).await?;
+        let state = fetch_bucket_settings(client, &name, None).await?;
         current.buckets.extend(state.map(|state| (name, state)));
     }
     Ok(current)
 }
 
 pub(crate) async fn call_api<R: DeserializeOwned>(client: &RetryingClient, request: call::AdminCall<R>) -> Result<R> {
-    call::decode_body(&client.send(&request.into()).await?)
+    call::parse_json_body(&client.send_with_retries(&request.into()).await?)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
 }
 
-async fn read_user(client: &RetryingClient, name: &str, current: &mut CurrentState) -> Result<()> {
+async fn fetch_user_into(client: &RetryingClient, name: &str, current: &mut CurrentState) -> Result<()> {
     match call_api(client, routes::user(name)).await {
         Ok(UserDetails { user, permissions, groups, keys }) => {
             let is_policy_only = user.user_id.parse().is_ok_and(cairn_gateway_core::identity::is_policy_only_id);
@@ -95,7 +98,11 @@ async fn read_groups_and_policies(client: &RetryingClient, current: &mut Current
 }
 
 /// Looks up an access key and compares its secret, of which only a salted hash is sent.
-async fn verify_key(client: &RetryingClient, name: &str, secret: &str) -> Result<Option<CurrentAccessKey>> {
+async fn fetch_key_and_match_secret(
+    client: &RetryingClient,
+    name: &str,
+    secret: &str,
+) -> Result<Option<CurrentAccessKey>> {
     let salt = hex::encode(rand::random::<[u8; 16]>());
     let sha256 = payload_hash(Zeroizing::new(format!("{salt}{secret}")).as_bytes());
     let response = call_api(client, routes::verify_key(name, &SecretProof { salt, sha256 })).await;
@@ -114,8 +121,10 @@ async fn list_bucket_names(client: &RetryingClient) -> Result<Vec<String>> {
     let mut names = Vec::new();
     let mut query = String::new();
     loop {
-        let token =
-            read_bucket_names(&client.send(&UnsignedRequest::for_bucket(Method::GET, "", &query)).await?, &mut names)?;
+        let token = read_bucket_names(
+            &client.send_with_retries(&UnsignedRequest::for_bucket(Method::GET, "", &query)).await?,
+            &mut names,
+        )?;
         if token.is_empty() {
             return Ok(names);
         }
@@ -126,7 +135,7 @@ async fn list_bucket_names(client: &RetryingClient) -> Result<Vec<String>> {
 }
 
 /// Reads the settings that matter for `declared`, or all if it is `None`. Returns `None` if there is no such bucket.
-async fn read_bucket(
+async fn fetch_bucket_settings(
     client: &RetryingClient,
     name: &str,
     declared: Option<&DeclaredBucket>,
@@ -156,10 +165,10 @@ async fn read_settings(
         if declared.is_some_and(|bucket| !bucket.depends_on(setting)) {
             continue;
         }
-        match get_setting(client, name, setting.query()).await {
+        match get_setting(client, name, setting.query_name()).await {
             Ok(Some(document)) => parse_setting(setting, &document, &mut state)?,
             Ok(None) => {}
-            Err(error) if is_denied(&error) => state.denied_settings.push(setting.query()),
+            Err(error) if is_denied(&error) => state.denied_settings.push(setting.query_name()),
             Err(error) => return Err(error),
         }
     }
@@ -193,7 +202,7 @@ async fn read_settings(
     if declared.is_none() {
         for setting in BucketSetting::ALL {
             match has_undeclarable_setting(client, name, setting).await {
-                Err(error) if is_denied(&error) => state.denied_settings.push(describe_setting(setting).name),
+                Err(error) if is_denied(&error) => state.denied_settings.push(setting_names(setting).name),
                 // An older server does not have the setting.
                 Err(error) if matches!(s3_error_code(&error), Some("NotImplemented" | "MethodNotAllowed")) => {}
                 response => state.undeclarable.extend(response?.then_some(setting)),
@@ -231,10 +240,10 @@ async fn has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting
         | BucketSetting::Analytics
         | BucketSetting::Abac
         | BucketSetting::Replication => {
-            let subresource = describe_setting(setting).subresource.context("the setting has no subresource")?;
+            let subresource = setting_names(setting).subresource.context("the setting has no subresource")?;
             let document = get_setting(client, bucket, subresource).await?;
             // A new bucket has ownership controls. Their absence enables ACLs.
-            Ok(document.map_or(setting == BucketSetting::OwnershipControls, |document| is_configured(setting, &document)))
+            Ok(document.map_or(setting == BucketSetting::OwnershipControls, |document| differs_from_default(setting, &document)))
         }
     }
 }
@@ -242,13 +251,13 @@ async fn has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting
 fn parse_setting(setting: BucketSubresource, document: &Bytes, state: &mut CurrentBucket) -> Result<()> {
     match setting {
         BucketSubresource::Versioning => {
-            let (status, _) = read_versioning(document)?;
+            let (status, _) = parse_versioning_xml(document)?;
             state.versioning =
                 status.and_then(|status| Versioning::from_setting(status.as_bytes())).unwrap_or_default();
         }
         BucketSubresource::ObjectLock => state.lock = Some(read_lock_configuration(document)?),
-        BucketSubresource::Lifecycle => state.lifecycle = read_lifecycle(document)?,
-        BucketSubresource::Cors => state.cors = read_cors(document)?.0,
+        BucketSubresource::Lifecycle => state.lifecycle = parse_lifecycle_xml(document)?,
+        BucketSubresource::Cors => state.cors = parse_cors_xml(document)?.0,
         BucketSubresource::PublicAccessBlock => state.block = read_public_access_block(document)?,
     }
     Ok(())
@@ -261,7 +270,7 @@ fn is_denied(error: &anyhow::Error) -> bool {
 /// Fetches a bucket's subresource. Returns `None` if the bucket does not have it.
 async fn get_setting(client: &RetryingClient, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
     let is_absent = |code: &str| code != "NoSuchBucket" && (code.starts_with("NoSuch") || code.contains("NotFound"));
-    match client.send(&UnsignedRequest::for_bucket(Method::GET, bucket, subresource)).await {
+    match client.send_with_retries(&UnsignedRequest::for_bucket(Method::GET, bucket, subresource)).await {
         Ok(document) => Ok(Some(document)),
         Err(error)
             if error_status(&error) == Some(StatusCode::NOT_FOUND) && s3_error_code(&error).is_some_and(is_absent) =>

@@ -3,11 +3,11 @@
 use anyhow::Result;
 use cairn_gateway_core::identity::{NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_policy::public_read;
-use cairn_gateway_protocol::bucket_settings::describe_setting;
+use cairn_gateway_protocol::bucket_settings::setting_names;
 use cairn_storage_api::meta::record::{BucketSetting, Versioning};
 
 use super::model::{BucketSubresource, CurrentBucket, CurrentState, CurrentUserOrGroup};
-use super::rules::{self, TomlSettings, quote, quote_list, quote_retention, quote_size};
+use super::rules::{self, TomlSettings, toml_list_if_any, toml_retention, toml_size, toml_string};
 use super::section::dotted_key;
 use super::{bucket_policy, names, public_access, storage_rules};
 
@@ -39,7 +39,7 @@ pub(super) fn render(current: &CurrentState) -> ExportFile {
         file.write_user_or_group("groups", name, names::check_group_or_policy, group);
     }
     for (name, user) in &current.users {
-        if file.write_user_or_group("users", name, names::check_user, user) {
+        if file.write_user_or_group("users", name, names::check_user_name, user) {
             file.write_keys(name, user);
         }
     }
@@ -53,7 +53,7 @@ fn describe_omissions(bucket: &CurrentBucket) -> Vec<String> {
         omissions.push(format!("the settings that the caller may not read ({})", bucket.denied_settings.join(", ")));
     }
     if !bucket.undeclarable.is_empty() {
-        let names: Vec<_> = bucket.undeclarable.iter().map(|setting| describe_setting(*setting).name).collect();
+        let names: Vec<_> = bucket.undeclarable.iter().map(|setting| setting_names(*setting).name).collect();
         omissions.push(format!("the settings that a file cannot declare ({})", names.join(", ")));
     }
     if is_policy_withheld(bucket) {
@@ -67,7 +67,7 @@ fn describe_omissions(bucket: &CurrentBucket) -> Vec<String> {
 
 /// Returns whether the policy could make a copy of the bucket more public than the bucket is.
 fn is_policy_withheld(bucket: &CurrentBucket) -> bool {
-    let is_unknown = [BucketSubresource::PublicAccessBlock.query(), describe_setting(BucketSetting::Abac).name]
+    let is_unknown = [BucketSubresource::PublicAccessBlock.query_name(), setting_names(BucketSetting::Abac).name]
         .iter()
         .any(|name| bucket.denied_settings.contains(name));
     (is_unknown || bucket.undeclarable.contains(&BucketSetting::Abac))
@@ -106,7 +106,7 @@ impl ExportFile {
             self.write_table(&format!("[{}]", dotted_key(kind, name)), settings);
         } else {
             self.text.push('\n');
-            self.note_omission(kind, &format!("{kind}.{}, because of its name", quote(name)));
+            self.note_omission(kind, &format!("{kind}.{}, because of its name", toml_string(name)));
         }
         is_valid
     }
@@ -120,15 +120,15 @@ impl ExportFile {
         let settings = vec![
             ("versioning", (bucket.versioning != Versioning::Unversioned).then(|| is_versioned.to_string())),
             ("lock", true_or_omit(bucket.lock.is_some())),
-            ("retention", bucket.lock.as_ref().and_then(|lock| lock.default).map(quote_retention)),
-            ("quota", bucket.quota.bytes.map(quote_size)),
+            ("retention", bucket.lock.as_ref().and_then(|lock| lock.default).map(toml_retention)),
+            ("quota", bucket.quota.bytes.map(toml_size)),
             // TOML's integers are signed.
             ("quota_objects", bucket.quota.objects.and_then(|count| i64::try_from(count).ok()).map(|n| n.to_string())),
             ("public_access_block", public_access::to_toml(bucket.block)),
             ("public_read", true_or_omit(private_policy != policy)),
             ("policy", policy.filter(|_| private_policy.is_some()).map(quote_document)),
         ];
-        if !self.write_named_table("buckets", name, names::check_bucket, settings) {
+        if !self.write_named_table("buckets", name, names::check_bucket_name, settings) {
             return;
         }
         let path = dotted_key("buckets", name);
@@ -157,12 +157,12 @@ impl ExportFile {
         holder: &CurrentUserOrGroup,
     ) -> bool {
         let settings = vec![
-            ("policies", quote_list(&holder.policies)),
-            ("groups", quote_list(&holder.groups)),
+            ("policies", toml_list_if_any(&holder.policies)),
+            ("groups", toml_list_if_any(&holder.groups)),
             ("disabled", true_or_omit(holder.disabled)),
         ];
         let is_written = self.write_named_table(kind, name, check_name, settings);
-        if let Some(inline) = quote_list(holder.inline_policies.keys()).filter(|_| is_written) {
+        if let Some(inline) = toml_list_if_any(holder.inline_policies.keys()).filter(|_| is_written) {
             self.note_omission(&dotted_key(kind, name), &format!("the inline policies {inline}"));
         }
         is_written
@@ -173,7 +173,7 @@ impl ExportFile {
         if !user.access_key.starts_with(NO_OWN_BUCKETS_KEY_PREFIX) && user.access_key != name && !user.is_policy_only {
             self.note_omission(&dotted_key("users", name), "the right to create and own buckets without a policy");
         }
-        let settings = || vec![("user", Some(quote(name)))];
+        let settings = || vec![("user", Some(toml_string(name)))];
         if !user.access_key.starts_with(PLACEHOLDER_KEY_PREFIX) {
             self.write_named_table("keys", &user.access_key, names::check_access_key, settings());
         }
@@ -183,7 +183,7 @@ impl ExportFile {
                 self.text.push('\n');
                 self.note_omission(
                     &dotted_key("users", name),
-                    &format!("the key {}, which is disabled, expires or has a policy", quote(&key.access_key)),
+                    &format!("the key {}, which is disabled, expires or has a policy", toml_string(&key.access_key)),
                 );
             } else {
                 self.write_named_table("keys", &key.access_key, names::check_access_key, settings());

@@ -1,6 +1,6 @@
 //! Declared state: `cairn apply` and `cairn export`, and the parts that a server uses for `--apply` and `--bucket`.
 //!
-//! `parse` validates a file, `current` reads the cluster's state, `plan` compares the two without I/O, and [`converge`]
+//! `parse` validates a file, `current` reads the cluster's state, `plan` compares the two without I/O, and [`apply_until_converged`]
 //! sends the resulting requests.
 //!
 //! A declared file is checked as a whole before the first change, and applying it again writes nothing.
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use cairn_cli_common::confirm::{confirm_changes, needs_confirmation};
+use cairn_cli_common::confirm::{confirm_destructive_changes, needs_confirmation};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_remote::{error_status, s3_error_code};
 use cairn_storage_base::types::now_ms;
@@ -72,7 +72,7 @@ pub struct ExportArgs {
     endpoint: AdminEndpoint,
 }
 
-/// The result of [`converge`].
+/// The result of [`apply_until_converged`].
 pub struct ConvergeOutcome {
     /// The number of changes made.
     pub changes: usize,
@@ -92,7 +92,7 @@ pub fn run_apply(arguments: ApplyArgs) -> BoxFuture<'static, Result<()>> {
 async fn run_apply_unboxed(arguments: ApplyArgs) -> Result<()> {
     let ApplyArgs { file, dry_run, yes, endpoint } = arguments;
     let declared = if file.as_os_str() == "-" { DeclaredState::from_stdin()? } else { DeclaredState::load(&file)? };
-    let client = RetryingClient::connect(&endpoint)?;
+    let client = RetryingClient::for_endpoint(&endpoint)?;
     let mut changes = Vec::new();
     let mut report = |change: &PlannedChange| {
         changes.push(json!({ "setting": change.setting, "change": change.description }));
@@ -113,9 +113,9 @@ async fn run_apply_unboxed(arguments: ApplyArgs) -> Result<()> {
                 plan::plan_changes(&declared, &current::read_for_declared(&client, &declared).await?)?;
             let destructive = planned_changes.iter().filter(|change| change.is_destructive);
             let lines = destructive.map(|change| format!("{}: {}", change.setting, change.description)).collect();
-            confirm_changes(lines, planned_changes.len()).await?;
+            confirm_destructive_changes(lines, planned_changes.len()).await?;
         }
-        converge(&client, &declared, &mut report).await?.warnings
+        apply_until_converged(&client, &declared, &mut report).await?.warnings
     };
     for warning in &warnings {
         print_warning(warning);
@@ -144,13 +144,13 @@ pub fn run_export(arguments: ExportArgs) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_export_unboxed(arguments: ExportArgs) -> Result<()> {
-    let client = RetryingClient::connect(&arguments.endpoint)?;
-    let current = current::read_all(&client).await?;
+    let client = RetryingClient::for_endpoint(&arguments.endpoint)?;
+    let current = current::fetch_current_state(&client).await?;
     let export::ExportFile { mut text, warnings } = export::render(&current);
     if arguments.endpoint.json {
         text = serde_json::to_string(&text.parse::<toml::Table>()?)? + "\n";
     }
-    cairn_cli_common::terminal::print(&text);
+    cairn_cli_common::terminal::print_or_exit(&text);
     for warning in &warnings {
         print_warning(warning);
     }
@@ -166,7 +166,7 @@ fn print_warning(message: &str) {
 ///
 /// # Errors
 /// The declaration conflicts with the cluster's state, a request fails, or the state keeps changing.
-pub async fn converge(
+pub async fn apply_until_converged(
     client: &RetryingClient,
     declared: &DeclaredState,
     mut report: impl FnMut(&PlannedChange),
@@ -196,7 +196,7 @@ pub async fn converge(
         }
         conflict = None;
         for change in &changes {
-            let response = client.send(&change.call).await;
+            let response = client.send_with_retries(&change.call).await;
             match response.with_context(|| format!("{}: failed to {}", change.setting, change.description)) {
                 Ok(_) => {
                     applied += 1;

@@ -74,7 +74,7 @@ impl BucketSubresource {
         [Self::Versioning, Self::ObjectLock, Self::Lifecycle, Self::Cors, Self::PublicAccessBlock];
 
     /// Returns the query that reads the setting.
-    pub fn query(self) -> &'static str {
+    pub fn query_name(self) -> &'static str {
         match self {
             Self::Versioning => "versioning",
             Self::ObjectLock => "object-lock",
@@ -85,7 +85,7 @@ impl BucketSubresource {
     }
 
     /// Returns the policy action that reading the setting needs.
-    pub fn read_action(self) -> &'static str {
+    pub fn required_read_action(self) -> &'static str {
         match self {
             Self::Versioning => "s3:GetBucketVersioning",
             Self::ObjectLock => "s3:GetBucketObjectLockConfiguration",

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cairn_gateway_protocol::bucket_name;
 
 /// Checks a bucket name against S3's "General purpose bucket naming rules".
-pub(super) fn check_bucket(name: &str) -> Result<()> {
+pub(super) fn check_bucket_name(name: &str) -> Result<()> {
     ensure!(
         bucket_name::is_valid(name),
         "a bucket name must have 3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each \
@@ -15,7 +15,7 @@ pub(super) fn check_bucket(name: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn check_user(name: &str) -> Result<()> {
+pub(super) fn check_user_name(name: &str) -> Result<()> {
     check_name(name, 1..=64, "-_.@+=")
 }
 

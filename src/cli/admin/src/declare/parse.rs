@@ -67,7 +67,7 @@ impl DeclaredState {
     /// # Errors
     /// The name is invalid.
     pub fn add_bucket(&mut self, name: &str) -> Result<()> {
-        names::check_bucket(name).with_context(|| format!("invalid name {name:?}"))?;
+        names::check_bucket_name(name).with_context(|| format!("invalid name {name:?}"))?;
         self.buckets.entry(name.to_owned()).or_default();
         Ok(())
     }
@@ -83,12 +83,15 @@ impl DeclaredState {
         let root = TomlSection::new(String::new(), table.into(), &["buckets", "users", "groups", "policies", "keys"])?;
         let mut parser = DeclarationParser { root, problems: Vec::new() };
         let declared = Self {
-            buckets: parser.parse_tables("buckets", names::check_bucket, BUCKET_SETTINGS, |name, table| {
+            buckets: parser.parse_tables("buckets", names::check_bucket_name, BUCKET_SETTINGS, |name, table| {
                 parse_bucket(name, table, directory)
             }),
-            users: parser.parse_tables("users", names::check_user, &["policies", "groups", "disabled"], |_, table| {
-                parse_user_or_group(table)
-            }),
+            users: parser.parse_tables(
+                "users",
+                names::check_user_name,
+                &["policies", "groups", "disabled"],
+                |_, table| parse_user_or_group(table),
+            ),
             groups: parser.parse_tables(
                 "groups",
                 names::check_group_or_policy,
@@ -127,7 +130,8 @@ impl DeclarationParser {
         known_keys: &[&str],
         parse: impl Fn(&str, TomlSection) -> Result<T>,
     ) -> BTreeMap<String, T> {
-        let tables = self.root.take(kind, &format!("tables such as [{kind}.NAME]"), |value| value.as_table().cloned());
+        let tables =
+            self.root.take_converted(kind, &format!("tables such as [{kind}.NAME]"), |value| value.as_table().cloned());
         let tables = tables.unwrap_or_else(|problem| {
             self.problems.push(problem);
             None
@@ -146,14 +150,14 @@ impl DeclarationParser {
 }
 
 fn parse_bucket(name: &str, mut table: TomlSection, directory: &Path) -> Result<DeclaredBucket> {
-    let policy = read_document(&mut table, ["policy", "policy_file"], directory)?;
+    let policy = take_inline_or_file_text(&mut table, ["policy", "policy_file"], directory)?;
     if let Some((key, text)) = &policy {
         bucket_policy::validate(text, name).map_err(|fault| table.error(key, fault))?;
     }
     let is_none = |value: &Value| value.as_str() == Some("none");
     let parse_limit = |value: Value| if is_none(&value) { Some(None) } else { parse_size(&value).map(Some) };
     let parse_count = |value: Value| if value.is_integer() || is_none(&value) { parse_limit(value) } else { None };
-    let retention = match table.take("retention", "a table", Some)? {
+    let retention = match table.take_converted("retention", "a table", Some)? {
         Some(value) if is_none(&value) => Some(None),
         Some(value) => Some(Some(parse_retention(dotted_key(table.path(), "retention"), value)?)),
         None => None,
@@ -162,14 +166,18 @@ fn parse_bucket(name: &str, mut table: TomlSection, directory: &Path) -> Result<
         versioning: table.take_bool("versioning")?,
         lock: table.take_bool("lock")?,
         retention,
-        quota_bytes: table.take("quota", "a size such as \"10GiB\", a number of bytes, or \"none\"", parse_limit)?,
-        quota_objects: table.take("quota_objects", "a number of objects, or \"none\"", parse_count)?,
+        quota_bytes: table.take_converted(
+            "quota",
+            "a size such as \"10GiB\", a number of bytes, or \"none\"",
+            parse_limit,
+        )?,
+        quota_objects: table.take_converted("quota_objects", "a number of objects, or \"none\"", parse_count)?,
         public_read: table.take_bool("public_read")?,
-        block: super::public_access::parse(&mut table)?,
+        block: super::public_access::take_block_setting(&mut table)?,
         policy: policy.map(|(_, text)| text),
         lifecycle: rules::parse_lifecycle(&mut table)?,
         cors: rules::parse_cors(&mut table)?,
-        storage: super::storage_rules::parse(&mut table)?,
+        storage: super::storage_rules::take_storage_rules(&mut table)?,
     };
     if matches!(bucket.retention, Some(Some(_))) && bucket.lock.replace(true) == Some(false) {
         return Err(table.error("retention", "a default retention needs Object Lock; remove `lock = false`"));
@@ -192,7 +200,7 @@ fn parse_bucket(name: &str, mut table: TomlSection, directory: &Path) -> Result<
 
 fn parse_retention(path: String, value: Value) -> Result<DefaultRetention> {
     let mut table = TomlSection::new(path.clone(), value, &["mode", "days", "years"])?;
-    let mode = table.take("mode", "\"governance\" or \"compliance\"", |value| {
+    let mode = table.take_converted("mode", "\"governance\" or \"compliance\"", |value| {
         match value.as_str()?.to_ascii_lowercase().as_str() {
             "governance" => Some(LockMode::Governance),
             "compliance" => Some(LockMode::Compliance),
@@ -220,7 +228,7 @@ fn parse_user_or_group(mut table: TomlSection) -> Result<DeclaredUserOrGroup> {
 }
 
 fn parse_policy(mut table: TomlSection, directory: &Path) -> Result<String> {
-    let source = read_document(&mut table, ["document", "file"], directory)?;
+    let source = take_inline_or_file_text(&mut table, ["document", "file"], directory)?;
     let (key, text) = source.with_context(|| format!("{}: set `document` or `file`", table.path()))?;
     let validation = Policy::parse(text.as_bytes(), PolicyKind::Identity)
         .and_then(|policy| policy.validate_condition_keys(is_known_condition_key));
@@ -229,7 +237,7 @@ fn parse_policy(mut table: TomlSection, directory: &Path) -> Result<String> {
 }
 
 /// Reads a document that is given inline or as a file. Returns the setting that supplied it, and its text.
-fn read_document(
+fn take_inline_or_file_text(
     table: &mut TomlSection,
     [inline, file]: [&'static str; 2],
     directory: &Path,
@@ -249,10 +257,10 @@ fn read_document(
 fn parse_key(mut table: TomlSection, directory: &Path) -> Result<DeclaredAccessKey> {
     let user =
         table.take_string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
-    names::check_user(&user).map_err(|error| table.error("user", error))?;
+    names::check_user_name(&user).map_err(|error| table.error("user", error))?;
     let (setting, secret) = match (table.take_string("secret_env")?, table.take_string("secret_file")?) {
         (None, None) => return Ok(DeclaredAccessKey { user, secret: None }),
-        (Some(variable), None) => ("secret_env", read_variable(&variable)),
+        (Some(variable), None) => ("secret_env", require_env_var(&variable)),
         // Any mode is accepted, because Docker and Kubernetes mount secrets as readable by everyone.
         (None, Some(path)) => {
             let text = read_file(&directory.join(path), secret_file::MAX_SECRET_FILE_LEN);
@@ -268,10 +276,10 @@ fn parse_key(mut table: TomlSection, directory: &Path) -> Result<DeclaredAccessK
 }
 
 fn read_file(path: &Path, max_len: u64) -> Result<Zeroizing<String>> {
-    Ok(TextFile::open(path, max_len)?.decode_text()?)
+    Ok(TextFile::read_bounded(path, max_len)?.decode_text()?)
 }
 
-fn read_variable(name: &str) -> Result<Zeroizing<String>> {
+fn require_env_var(name: &str) -> Result<Zeroizing<String>> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty());
     // The name is not quoted, because it may be the secret itself, written here by mistake.
     let problem = "the environment variable that it names is empty or not set; give a variable's name, not the secret";

@@ -12,7 +12,7 @@ use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::NewStorageRules;
 use cairn_gateway_policy::{is_policy_public, public_read};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
-use cairn_gateway_protocol::xml::{XmlDocument, write_lifecycle};
+use cairn_gateway_protocol::xml::{XmlDocument, lifecycle_to_xml};
 use cairn_storage_api::meta::lifecycle::{Expiration, LifecycleRule};
 use cairn_storage_api::meta::record::{
     BucketObjectLock, MAX_ATTACHED_POLICIES, MAX_GROUPS_PER_USER, MAX_KEYS_PER_USER, Quota, Versioning,
@@ -304,7 +304,7 @@ impl ChangePlanner<'_> {
             _ => return Ok(()),
         };
         let mut document = XmlDocument::new("VersioningConfiguration");
-        document.text("Status", status);
+        document.text_element("Status", status);
         let call = UnsignedRequest::for_bucket(Method::PUT, name, "versioning").with_body(document.finish());
         self.add_change(&format!("{path}.versioning"), description, call)
             .mark_destructive_if(old.versioning == Versioning::Enabled);
@@ -333,7 +333,7 @@ impl ChangePlanner<'_> {
         if let Some(new) = desired.retention.filter(|new| *new != old) {
             self.add_change(
                 &format!("{path}.retention"),
-                describe_transition(old, new, rules::quote_retention),
+                describe_transition(old, new, rules::toml_retention),
                 call(new),
             )
             .mark_destructive_if(old.is_some());
@@ -357,7 +357,7 @@ impl ChangePlanner<'_> {
         if new.bytes != old.bytes {
             self.add_change(
                 &format!("{path}.quota"),
-                describe_transition(old.bytes, new.bytes, rules::quote_size),
+                describe_transition(old.bytes, new.bytes, rules::toml_size),
                 call(),
             )
             .mark_destructive_if(old.bytes.is_some());
@@ -394,7 +394,7 @@ impl ChangePlanner<'_> {
         let effective = |list: &[LifecycleRule]| list.iter().map(rules::normalize_lifecycle_rule).collect::<Vec<_>>();
         let old = effective(&old.lifecycle);
         if let Some(new) = desired.lifecycle.as_deref().map(effective).filter(|new| *new != old) {
-            let document = (!new.is_empty()).then(|| write_lifecycle(&new).finish());
+            let document = (!new.is_empty()).then(|| lifecycle_to_xml(&new).finish());
             let mut description = describe_rule_changes(&old, &new, |rule| rule.id.clone());
             let expires = |rule: &LifecycleRule| {
                 rule.noncurrent.is_some() || matches!(rule.expiration, Some(Expiration::Days(_)))

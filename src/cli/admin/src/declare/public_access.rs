@@ -18,9 +18,10 @@ fn flags(block: PublicAccessBlock) -> [bool; 4] {
 }
 
 /// Removes and parses the setting: a table of flags, or one boolean for all four.
-pub(super) fn parse(bucket: &mut TomlSection) -> Result<Option<PublicAccessBlock>> {
-    let value = bucket
-        .take(TOML_KEY, "true, false or a table", |value| (value.is_bool() || value.is_table()).then_some(value))?;
+pub(super) fn take_block_setting(bucket: &mut TomlSection) -> Result<Option<PublicAccessBlock>> {
+    let value = bucket.take_converted(TOML_KEY, "true, false or a table", |value| {
+        (value.is_bool() || value.is_table()).then_some(value)
+    })?;
     let Some(value) = value else { return Ok(None) };
     if let Some(is_blocked) = value.as_bool() {
         return Ok(Some(if is_blocked { PublicAccessBlock::ALL } else { PublicAccessBlock::default() }));
@@ -49,7 +50,7 @@ pub(super) fn build_request(bucket: &str, block: PublicAccessBlock) -> UnsignedR
     }
     let mut document = XmlDocument::new("PublicAccessBlockConfiguration");
     for (element, is_set) in XML_ELEMENTS.into_iter().zip(flags(block)) {
-        document.display(element, is_set);
+        document.display_element(element, is_set);
     }
     UnsignedRequest::for_bucket(Method::PUT, bucket, "publicAccessBlock").with_body(document.finish())
 }

@@ -9,7 +9,7 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::limits::check_setting_size;
 use cairn_gateway_protocol::lock::lock_mode_name;
 use cairn_gateway_protocol::xml::{
-    XmlDocument, is_xml_representable, read_cors, read_lifecycle, write_cors, write_lifecycle,
+    XmlDocument, cors_to_xml, is_xml_representable, lifecycle_to_xml, parse_cors_xml, parse_lifecycle_xml,
 };
 use cairn_storage_api::meta::lifecycle::{Expiration, LifecycleRule, NoncurrentAge};
 use cairn_storage_api::meta::record::{DefaultRetention, RetentionPeriod};
@@ -35,12 +35,12 @@ const LIFECYCLE_SETTINGS: &[&str] = &[
 const CORS_SETTINGS: &[&str] = &["id", "origins", "methods", "headers", "expose_headers", "max_age_seconds"];
 
 pub(super) fn parse_lifecycle(bucket: &mut TomlSection) -> Result<Option<Vec<LifecycleRule>>> {
-    let normalize = |rules: &[LifecycleRule]| read_lifecycle(write_lifecycle(rules).finish().as_bytes());
+    let normalize = |rules: &[LifecycleRule]| parse_lifecycle_xml(lifecycle_to_xml(rules).finish().as_bytes());
     parse_list(bucket, "lifecycle", LIFECYCLE_SETTINGS, parse_lifecycle_rule, normalize)
 }
 
 pub(super) fn parse_cors(bucket: &mut TomlSection) -> Result<Option<Vec<cors::CorsRule>>> {
-    let normalize = |rules: &[cors::CorsRule]| read_cors(cors_document(rules).as_bytes()).map(|cors| cors.0);
+    let normalize = |rules: &[cors::CorsRule]| parse_cors_xml(cors_document(rules).as_bytes()).map(|cors| cors.0);
     parse_list(bucket, "cors", CORS_SETTINGS, |table, _| parse_cors_rule(table), normalize)
 }
 
@@ -78,7 +78,7 @@ fn parse_lifecycle_rule(table: &mut TomlSection, index: usize) -> Result<Lifecyc
             (None, None) => None,
             (days, kept) => Some(NoncurrentAge { days: days.unwrap_or(0), kept: kept.unwrap_or(0) }),
         };
-    let tags: Option<Vec<(String, String)>> = table.take("tags", "a table of strings", |value| {
+    let tags: Option<Vec<(String, String)>> = table.take_converted("tags", "a table of strings", |value| {
         value.as_table()?.iter().map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
     })?;
     let rule = LifecycleRule {
@@ -86,8 +86,8 @@ fn parse_lifecycle_rule(table: &mut TomlSection, index: usize) -> Result<Lifecyc
         id: table.take_string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| format!("rule-{}", index + 1)),
         enabled: table.take_bool("enabled")?.unwrap_or(true),
         prefix: table.take_string("prefix")?.unwrap_or_default(),
-        larger_than: table.take("larger_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
-        smaller_than: table.take("smaller_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
+        larger_than: table.take_converted("larger_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
+        smaller_than: table.take_converted("smaller_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
         tags: tags.unwrap_or_default(),
         expiration,
         noncurrent,
@@ -113,7 +113,7 @@ fn parse_cors_rule(table: &mut TomlSection) -> Result<cors::CorsRule> {
         methods,
         headers: table.take_strings("headers")?.unwrap_or_default(),
         exposed: table.take_strings("expose_headers")?.unwrap_or_default(),
-        max_age_seconds: table.take("max_age_seconds", "a number of seconds", seconds)?,
+        max_age_seconds: table.take_converted("max_age_seconds", "a number of seconds", seconds)?,
     };
     reject_control_characters(table, rule.id.iter().chain(&rule.origins).chain(&rule.headers))?;
     Ok(rule)
@@ -151,15 +151,15 @@ pub(super) fn lifecycle_settings(rule: &LifecycleRule) -> Option<TomlSettings> {
         None => (None, false),
     };
     let number = |number: Option<u32>| number.filter(|number| *number > 0).map(|number| number.to_string());
-    let tags = rule.tags.iter().map(|(key, value)| format!("{} = {}", dotted_key("", key), quote(value)));
+    let tags = rule.tags.iter().map(|(key, value)| format!("{} = {}", dotted_key("", key), toml_string(value)));
     let tags = tags.collect::<Vec<_>>().join(", ");
     Some(vec![
-        ("id", Some(quote(&rule.id))),
+        ("id", Some(toml_string(&rule.id))),
         ("enabled", (!rule.enabled).then(|| "false".to_owned())),
-        ("prefix", (!rule.prefix.is_empty()).then(|| quote(&rule.prefix))),
+        ("prefix", (!rule.prefix.is_empty()).then(|| toml_string(&rule.prefix))),
         ("tags", (!tags.is_empty()).then(|| format!("{{ {tags} }}"))),
-        ("larger_than", rule.larger_than.map(quote_size)),
-        ("smaller_than", rule.smaller_than.map(quote_size)),
+        ("larger_than", rule.larger_than.map(toml_size)),
+        ("smaller_than", rule.smaller_than.map(toml_size)),
         ("expire_days", number(days)),
         ("expire_delete_markers", delete_markers.then(|| "true".to_owned())),
         ("expire_noncurrent_days", number(rule.noncurrent.map(|noncurrent| noncurrent.days))),
@@ -170,35 +170,35 @@ pub(super) fn lifecycle_settings(rule: &LifecycleRule) -> Option<TomlSettings> {
 
 pub(super) fn cors_settings(rule: &cors::CorsRule) -> TomlSettings {
     vec![
-        ("id", rule.id.as_deref().map(quote)),
-        ("origins", quote_list(&rule.origins)),
-        ("methods", quote_list(&rule.methods)),
-        ("headers", quote_list(&rule.headers)),
-        ("expose_headers", quote_list(&rule.exposed)),
+        ("id", rule.id.as_deref().map(toml_string)),
+        ("origins", toml_list_if_any(&rule.origins)),
+        ("methods", toml_list_if_any(&rule.methods)),
+        ("headers", toml_list_if_any(&rule.headers)),
+        ("expose_headers", toml_list_if_any(&rule.exposed)),
         ("max_age_seconds", rule.max_age_seconds.map(|seconds| seconds.to_string())),
     ]
 }
 
 /// Returns a TOML string on one line.
-pub(super) fn quote(text: &str) -> String {
+pub(super) fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }
 
 /// Returns a TOML list of strings, or `None` if it would be empty.
-pub(super) fn quote_list<'a>(items: impl IntoIterator<Item = &'a String>) -> Option<String> {
-    let items: Vec<_> = items.into_iter().map(|item| quote(item)).collect();
+pub(super) fn toml_list_if_any<'a>(items: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let items: Vec<_> = items.into_iter().map(|item| toml_string(item)).collect();
     (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
 }
 
 /// Returns a size as a TOML string, in the largest unit that keeps it exact.
-pub(super) fn quote_size(bytes: u64) -> String {
+pub(super) fn toml_size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let unit = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.trailing_zeros() >= *shift);
     let (shift, unit) = unit.unwrap_or((0, ""));
     format!("\"{}{unit}\"", bytes >> shift)
 }
 
-pub(super) fn quote_retention(retention: DefaultRetention) -> String {
+pub(super) fn toml_retention(retention: DefaultRetention) -> String {
     let mode = lock_mode_name(retention.mode).to_ascii_lowercase();
     match retention.period {
         RetentionPeriod::Days(days) => format!("{{ mode = \"{mode}\", days = {days} }}"),
@@ -208,18 +208,18 @@ pub(super) fn quote_retention(retention: DefaultRetention) -> String {
 
 /// Returns the body of PutBucketCors.
 pub(super) fn cors_document(rules: &[cors::CorsRule]) -> String {
-    write_cors(&CorsConfiguration(rules.to_vec())).finish()
+    cors_to_xml(&CorsConfiguration(rules.to_vec())).finish()
 }
 
 /// Returns the body of PutObjectLockConfiguration.
 pub(super) fn lock_document(retention: Option<DefaultRetention>) -> String {
     let mut document = XmlDocument::new("ObjectLockConfiguration");
-    document.text("ObjectLockEnabled", "Enabled");
+    document.text_element("ObjectLockEnabled", "Enabled");
     if let Some(DefaultRetention { mode, period }) = retention {
-        document.open("Rule").open("DefaultRetention").text("Mode", lock_mode_name(mode));
+        document.open("Rule").open("DefaultRetention").text_element("Mode", lock_mode_name(mode));
         match period {
-            RetentionPeriod::Days(days) => document.display("Days", days),
-            RetentionPeriod::Years(years) => document.display("Years", years),
+            RetentionPeriod::Days(days) => document.display_element("Days", days),
+            RetentionPeriod::Years(years) => document.display_element("Years", years),
         };
         document.close().close();
     }

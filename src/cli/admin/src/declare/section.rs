@@ -34,7 +34,7 @@ impl TomlSection {
     }
 
     /// Removes a setting and converts it. `expected` describes the values that `convert` accepts.
-    pub fn take<T>(
+    pub fn take_converted<T>(
         &mut self,
         key: &str,
         expected: &str,
@@ -45,21 +45,21 @@ impl TomlSection {
     }
 
     pub fn take_bool(&mut self, key: &str) -> Result<Option<bool>> {
-        self.take(key, "true or false", |value| value.as_bool())
+        self.take_converted(key, "true or false", |value| value.as_bool())
     }
 
     pub fn take_string(&mut self, key: &str) -> Result<Option<String>> {
-        self.take(key, "a string", |value| value.as_str().map(str::to_owned))
+        self.take_converted(key, "a string", |value| value.as_str().map(str::to_owned))
     }
 
     pub fn take_strings<T: FromIterator<String>>(&mut self, key: &str) -> Result<Option<T>> {
-        self.take(key, "a list of strings", |value| {
+        self.take_converted(key, "a list of strings", |value| {
             value.as_array()?.iter().map(|item| item.as_str().map(str::to_owned)).collect()
         })
     }
 
     pub fn take_positive_integer(&mut self, key: &str) -> Result<Option<u32>> {
-        self.take(key, "a positive integer", |value| {
+        self.take_converted(key, "a positive integer", |value| {
             i32::try_from(value.as_integer()?).ok().filter(|number| *number > 0).map(i32::unsigned_abs)
         })
     }
@@ -68,7 +68,9 @@ impl TomlSection {
     pub fn take_sections(&mut self, key: &str, known_keys: &[&str]) -> Result<Option<Vec<Self>>> {
         let path = dotted_key(&self.path, key);
         let expected = format!("a list of tables, each under [[{path}]]");
-        let Some(items) = self.take(key, &expected, |value| value.as_array().cloned())? else { return Ok(None) };
+        let Some(items) = self.take_converted(key, &expected, |value| value.as_array().cloned())? else {
+            return Ok(None);
+        };
         let sections =
             items.into_iter().enumerate().map(|(index, item)| Self::new(format!("{path}[{index}]"), item, known_keys));
         sections.collect::<Result<_>>().map(Some)

@@ -85,7 +85,7 @@ fn check_root_can_read_settings(name: &str, bucket: &DeclaredBucket) -> Result<(
     for action in BucketSubresource::ALL
         .into_iter()
         .filter(|setting| bucket.depends_on(*setting))
-        .map(BucketSubresource::read_action)
+        .map(BucketSubresource::required_read_action)
     {
         let request = PolicyRequest { principal: &principal, action, resource: &resource, context: &context };
         if let PolicyVerdict::Deny(statement) = policy.evaluate(&request) {

@@ -5,13 +5,13 @@ use std::str::FromStr;
 use anyhow::Result;
 use cairn_storage_base::types::{BucketStorageRule, BucketStorageRules, InvalidStorageRule};
 
-use super::rules::quote;
+use super::rules::toml_string;
 use super::section::TomlSection;
 
 const SETTINGS: &[&str] = &["prefix", "suffix", "dedup", "average_chunk", "compression"];
 
 /// Removes and parses the list `storage` of a bucket.
-pub(super) fn parse(bucket: &mut TomlSection) -> Result<Option<BucketStorageRules>> {
+pub(super) fn take_storage_rules(bucket: &mut TomlSection) -> Result<Option<BucketStorageRules>> {
     let Some(sections) = bucket.take_sections("storage", SETTINGS)? else { return Ok(None) };
     let rules = sections.into_iter().map(|mut rule| {
         Ok(BucketStorageRule {
@@ -39,6 +39,6 @@ pub(super) fn to_toml_settings(rule: &BucketStorageRule) -> Vec<(&'static str, O
         rule.average_chunk.map(|average| average.to_string()),
         rule.compression.map(|compression| compression.to_string()),
     ];
-    let quoted = values.map(|text| text.filter(|text| !text.is_empty()).map(|text| quote(&text)));
+    let quoted = values.map(|text| text.filter(|text| !text.is_empty()).map(|text| toml_string(&text)));
     SETTINGS.iter().copied().zip(quoted).collect()
 }

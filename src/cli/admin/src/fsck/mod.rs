@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::fsck::{FsckPageRequest, FsckScheduler};
-use cairn_cli_common::{errln, terminal::print};
+use cairn_cli_common::{errln, terminal::print_or_exit};
 use cairn_gateway_admin_types::chunks::{AffectedObjects, FindingKind, FsckFinding, FsckPage};
 use cairn_gateway_admin_types::routes;
 use futures::FutureExt;
@@ -41,7 +41,11 @@ pub fn run_fsck(verify: bool, repair: bool, endpoint: &AdminEndpoint) -> BoxFutu
                 results.add_finding(FsckFinding::on_disk(FindingKind::Unchecked, "the rest", error));
             }
             results.sort();
-            if endpoint.json { results.write_json(&mut print) } else { endpoint.print_report(&results.render(repair)) }
+            if endpoint.json {
+                results.write_json(&mut print_or_exit)
+            } else {
+                endpoint.print_report(&results.render(repair))
+            }
         }
         let Some(error) = result.err().or(results.disk_error.take()) else { return u8::from(!results.is_clean()) };
         errln!("cairn: {error:#}");
@@ -162,12 +166,12 @@ impl FsckRun<'_> {
         };
         Box::pin(async move {
             let send = || self.endpoint.call_with_long_timeout::<FsckPage>(call.request.clone().into()).boxed();
-            self.retries.send(&send, |check| check.unreachable_copies > Some(0)).await
+            self.retries.send_with_retries(&send, |check| check.unreachable_copies > Some(0)).await
         })
     }
 
     async fn find_damaged_objects(&self, results: &mut FsckResults) -> Result<()> {
-        let lost = results.lost_chunks();
+        let lost = results.sort_and_list_lost_chunks();
         let mut batches: Vec<&[String]> = lost.chunks(CHUNKS_PER_BATCH).collect();
         while let Some(batch) = batches.pop() {
             self.progress_bar.set_message("finding damaged objects");
@@ -176,7 +180,7 @@ impl FsckRun<'_> {
             loop {
                 let send =
                     || self.endpoint.call_with_long_timeout::<AffectedObjects>(call.request.clone().into()).boxed();
-                let page = self.retries.send(&send, |_| false).await?;
+                let page = self.retries.send_with_retries(&send, |_| false).await?;
                 results.damaged.extend(page.objects);
                 if page.more && batch.len() > 1 {
                     let (left, right) = batch.split_at(batch.len() / 2);

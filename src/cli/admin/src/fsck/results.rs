@@ -72,7 +72,7 @@ impl FsckResults {
     }
 
     /// Returns the lost chunks in id order, so that a batch of them concerns few groups.
-    pub fn lost_chunks(&mut self) -> Vec<String> {
+    pub fn sort_and_list_lost_chunks(&mut self) -> Vec<String> {
         self.sort();
         let lost = self.findings.iter().filter(|finding| finding.problem == FindingKind::Lost);
         lost.map(|finding| finding.chunk.clone()).collect()
@@ -215,7 +215,10 @@ mod tests {
             results.add_finding(FsckFinding::on_disk(FindingKind::Missing, "a", "d"));
         }
         results.add_finding(FsckFinding::on_disk(FindingKind::Lost, "b", "d"));
-        assert_eq!((results.findings.len(), results.lost_chunks()), (MAX_FINDINGS_PER_KIND + 1, vec!["b".to_owned()]));
+        assert_eq!(
+            (results.findings.len(), results.sort_and_list_lost_chunks()),
+            (MAX_FINDINGS_PER_KIND + 1, vec!["b".to_owned()])
+        );
         assert!(results.render(false).contains("1 lost\n100005 missing\n"));
     }
 

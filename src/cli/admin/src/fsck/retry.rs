@@ -30,7 +30,7 @@ impl FsckRetrier {
     }
 
     /// Repeats a request while it fails, or while `lacks_disk` holds for its response. Returns the last result.
-    pub async fn send<'a, R>(
+    pub async fn send_with_retries<'a, R>(
         &self,
         send: &(dyn Fn() -> BoxFuture<'a, Result<R>> + Sync),
         lacks_disk: fn(&R) -> bool,
@@ -88,7 +88,7 @@ mod tests {
             (true, Some(status)) => Err(anyhow::Error::from(ErrorResponse::parse(status, &HeaderMap::new(), b"").0)),
             (is_faulty, _) => Ok(is_faulty),
         };
-        let result = retries.send(&|| std::future::ready(respond()).boxed(), |is_faulty| *is_faulty).await;
+        let result = retries.send_with_retries(&|| std::future::ready(respond()).boxed(), |is_faulty| *is_faulty).await;
         (matches!(result, Ok(false)), started_at.elapsed().as_secs() / 60)
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, json::print_json_or_text, outln};
 use cairn_gateway_admin_types::chunks::{DeletedSize, EarlyCollection, GarbageReport, GroupCollection, RunState};
@@ -53,7 +53,7 @@ pub(super) async fn run(endpoint: AdminEndpoint, yes: bool) -> Result<()> {
         format_deleted_size(&deleted)
     );
     if needs_confirmation(yes) {
-        confirm_async(plan).await?;
+        require_typed_yes_async(plan).await?;
     } else if !endpoint.json {
         errln!("{plan}");
     }
@@ -101,7 +101,7 @@ async fn collect_in_groups(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> R
     let mut state = endpoint.call_with_long_timeout(routes::early_gc_groups()).await?;
     let mut progress = GroupProgress::new(Instant::now());
     loop {
-        if let Some(problems) = progress.record_poll(&state, Instant::now()) {
+        if let Some(problems) = progress.record_poll_and_check_end(&state, Instant::now()) {
             return Ok(problems);
         }
         spinner.set_message(format!(
@@ -127,7 +127,7 @@ impl GroupProgress {
     }
 
     /// Records a poll. Returns `None` to keep waiting, and otherwise the problems that left garbage behind.
-    fn record_poll(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
+    fn record_poll_and_check_end(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
         let previous = std::mem::replace(&mut self.pending, pending_manifests(state));
         if !state.blockers.is_empty() {
             return (now.duration_since(self.last_unblocked) > BLOCKED_TIMEOUT).then(|| state.blockers.clone());
@@ -174,7 +174,7 @@ impl DiskStep {
     }
 
     /// Returns the disks' states and counters, after starting the step if `start`.
-    async fn poll(self, endpoint: &AdminEndpoint, start: bool) -> Result<(DiskStates, GarbageReport)> {
+    async fn start_or_poll(self, endpoint: &AdminEndpoint, start: bool) -> Result<(DiskStates, GarbageReport)> {
         match self {
             Self::Scan => {
                 let status =
@@ -193,7 +193,7 @@ impl DiskStep {
 }
 
 async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: DiskStep) -> Result<Vec<String>> {
-    let (initial_states, mut status) = step.poll(endpoint, true).await?;
+    let (initial_states, mut status) = step.start_or_poll(endpoint, true).await?;
     let mut states = initial_states.clone();
     let mut progress = DiskProgress { counters: Vec::new(), last_change: Instant::now() };
     loop {
@@ -203,7 +203,7 @@ async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: Dis
         let counters: Vec<_> = busy_disks
             .map(|disk| BusyDiskCounters { checked_pieces: disk.checked, freed_bytes: disk.freed_bytes })
             .collect();
-        if busy.is_empty() || progress.has_stalled(counters, Instant::now()) {
+        if busy.is_empty() || progress.record_and_check_stalled(counters, Instant::now()) {
             return Ok(describe_unfinished_disks(step, &initial_states, &states));
         }
         spinner.set_message(format!(
@@ -212,7 +212,7 @@ async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: Dis
             format_count(busy.len() as u64, "disk")
         ));
         tokio::time::sleep(POLL_INTERVAL).await;
-        (states, status) = step.poll(endpoint, false).await?;
+        (states, status) = step.start_or_poll(endpoint, false).await?;
     }
 }
 
@@ -231,7 +231,7 @@ struct DiskProgress {
 
 impl DiskProgress {
     /// Records a poll, and returns whether no counter has changed for [`DISK_STALL_TIMEOUT`].
-    fn has_stalled(&mut self, counters: Vec<BusyDiskCounters>, now: Instant) -> bool {
+    fn record_and_check_stalled(&mut self, counters: Vec<BusyDiskCounters>, now: Instant) -> bool {
         if counters != self.counters {
             *self = Self { counters, last_change: now };
         }
@@ -293,8 +293,9 @@ mod tests {
     fn groups_stall_two_minutes_after_the_last_collected_manifest() {
         let start = Instant::now();
         let mut progress = GroupProgress::new(start);
-        let mut poll =
-            |seconds, pending| progress.record_poll(&one_group(pending), start + Duration::from_secs(seconds));
+        let mut poll = |seconds, pending| {
+            progress.record_poll_and_check_end(&one_group(pending), start + Duration::from_secs(seconds))
+        };
         for (seconds, pending) in [(0, 9), (100, 8), (220, 10)] {
             assert_eq!(poll(seconds, pending), None, "after {seconds} s");
         }
@@ -308,10 +309,10 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let blocked = EarlyCollection { blockers: vec!["no leader".to_owned()], ..one_group(0) };
         let mut progress = GroupProgress::new(start);
-        assert_eq!(progress.record_poll(&blocked, at(15)), None);
-        assert_eq!(progress.record_poll(&one_group(9), at(16)), None);
-        assert_eq!(progress.record_poll(&blocked, at(31)), None);
-        assert_eq!(progress.record_poll(&blocked, at(32)).unwrap(), ["no leader"]);
+        assert_eq!(progress.record_poll_and_check_end(&blocked, at(15)), None);
+        assert_eq!(progress.record_poll_and_check_end(&one_group(9), at(16)), None);
+        assert_eq!(progress.record_poll_and_check_end(&blocked, at(31)), None);
+        assert_eq!(progress.record_poll_and_check_end(&blocked, at(32)).unwrap(), ["no leader"]);
     }
 
     #[test]
@@ -323,7 +324,7 @@ mod tests {
         {
             let now = start + Duration::from_secs(seconds);
             let counters = BusyDiskCounters { checked_pieces: Some(checked), freed_bytes: Some(freed) };
-            assert_eq!(progress.has_stalled(vec![counters], now), expected, "after {seconds} s");
+            assert_eq!(progress.record_and_check_stalled(vec![counters], now), expected, "after {seconds} s");
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::AdminEndpoint;
-use cairn_cli_common::{json::print_json_or_text, outln, terminal::print};
+use cairn_cli_common::{json::print_json_or_text, outln, terminal::print_or_exit};
 use cairn_gateway_admin_types::chunks::{DiskGarbage, GarbageReport, GcStepResponse, RunState};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
@@ -81,7 +81,7 @@ async fn run_regular_gc_unboxed(command: RegularGcCommand) -> Result<()> {
         RegularGcCommand::Status(endpoint) => endpoint
             .call_with_long_timeout(routes::gc())
             .await
-            .map(|status| print_json_or_text(&endpoint, &status, || print(&render_gc_status(&status)))),
+            .map(|status| print_json_or_text(&endpoint, &status, || print_or_exit(&render_gc_status(&status)))),
         RegularGcCommand::Run(endpoint) => {
             let run = run(&endpoint).await?;
             print_json_or_text(&endpoint, &run, || {

@@ -56,14 +56,14 @@ impl BucketHistoryClient<'_> {
         } else {
             format!("{}_at_{}", self.name, point.to_api_string())
         };
-        let store = self.endpoint.connect()?;
+        let store = self.endpoint.create_client()?;
         let mut lister =
             BucketLister::for_current_objects(&store, &view).resume_after(prefix.to_owned(), String::new(), None);
         Ok(lister.next_version(None).await?.map(|(key, _)| key))
     }
 
     /// Returns whether a prefix or, if `exact`, a key is known to select nothing at `point`, as a mistyped one does.
-    pub async fn matches_nothing(self, point: &ResolvedMoment, prefix: &str, exact: bool) -> bool {
+    pub async fn query_matches_nothing(self, point: &ResolvedMoment, prefix: &str, exact: bool) -> bool {
         !prefix.is_empty()
             && self.first_key_at(point, prefix).await.is_ok_and(|first| first.is_none_or(|key| exact && key != prefix))
     }

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, bail};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::deleted_buckets::{DeletedBucket, PurgeDeletedRequest, UndeleteRequest};
 use cairn_gateway_admin_types::routes;
@@ -82,14 +82,14 @@ pub(crate) async fn run(mut command: DeletedBucketCommand) -> Result<()> {
     match command {
         DeletedBucketCommand::Deleted { bucket, endpoint } => {
             let buckets = list_deleted_buckets(&endpoint, bucket.as_deref()).await?;
-            HistoryOutput::new(&endpoint).print_result(&render_table(&buckets), &json!({ "buckets": buckets }))
+            HistoryOutput::new(&endpoint).print_text_or_json(&render_table(&buckets), &json!({ "buckets": buckets }))
         }
         DeletedBucketCommand::Undelete { choice, name, owner, empty } => {
             let deleted = find_deleted_bucket(&choice).await?;
             undelete(&choice.endpoint, &deleted, &UndeleteRequest { id: deleted.id, name, owner }, empty).await
         }
         DeletedBucketCommand::Purge { choice, consent } => {
-            purge(&choice.endpoint, &find_deleted_bucket(&choice).await?, consent).await
+            confirm_and_purge(&choice.endpoint, &find_deleted_bucket(&choice).await?, consent).await
         }
     }
 }
@@ -134,7 +134,7 @@ async fn find_deleted_bucket(DeletedBucketArgs { bucket, id, endpoint }: &Delete
         ([], None) => bail!(
             "you have no deleted bucket named {bucket}; a bucket is kept only for the length of its history window. If \
              an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete --missing-only{}`",
-            endpoint.command_flags()
+            endpoint.flags_for_suggested_command()
         ),
         (several, _) => bail!(
             "{} deleted buckets were named {bucket}; choose one with --id from `cairn bucket deleted {bucket}`",
@@ -153,21 +153,27 @@ async fn undelete(
     let mut output = HistoryOutput::new(endpoint);
     let bucket = &undeleted.bucket;
     for warning in &undeleted.warnings {
-        output.print_note(&format!("warning: {warning}"));
+        output.print_to_stderr(&format!("warning: {warning}"));
     }
     let message = format!("Undeleted bucket {bucket} with its settings.");
     let Some(snapshot) = &undeleted.snapshot else {
         let reason =
             format!("It is empty: its window shows no deletes that emptied it. See `cairn history show {bucket}`.");
-        return output.print_result(&[message, reason], &undeleted);
+        return output.print_text_or_json(&[message, reason], &undeleted);
     };
     let time = deleted.emptied.as_deref().map(truncate_to_seconds).unwrap_or_default();
-    let command = format!("cairn snapshot restore s3://{bucket} {snapshot} --missing-only{}", endpoint.command_flags());
+    let command = format!(
+        "cairn snapshot restore s3://{bucket} {snapshot} --missing-only{}",
+        endpoint.flags_for_suggested_command()
+    );
     if empty {
-        return output.print_result(&[message, format!("To restore its objects as of {time}: {command}")], &undeleted);
+        return output
+            .print_text_or_json(&[message, format!("To restore its objects as of {time}: {command}")], &undeleted);
     }
-    output
-        .print_result(&[message, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
+    output.print_text_or_json(
+        &[message, format!("Restoring its objects as of {time}, before it was emptied.")],
+        &undeleted,
+    )?;
     // Clients may already write again. Their objects stay, so there is nothing to confirm or to undo.
     let matching = RestoreMatchArgs { missing_only: true, skip_failed: true, ..RestoreMatchArgs::default() };
     let consent = ConsentArgs { yes: true };
@@ -177,15 +183,15 @@ async fn undelete(
     result.with_context(|| format!("the bucket is back, but not all of its objects; finish with `{command}`"))
 }
 
-async fn purge(endpoint: &AdminEndpoint, deleted: &DeletedBucket, consent: ConsentArgs) -> Result<()> {
+async fn confirm_and_purge(endpoint: &AdminEndpoint, deleted: &DeletedBucket, consent: ConsentArgs) -> Result<()> {
     let DeletedBucket { id, name, usage, .. } = deleted;
     let time = truncate_to_seconds(&deleted.deleted);
     let versions = format_count(usage.objects, "past version");
     let subject = format!("the bucket {name} that was deleted at {time}, with {versions} ({})", ByteSize(usage.bytes));
     if needs_confirmation(consent.yes) {
-        confirm(&format!("This discards {subject}, and cannot be undone."))?;
+        require_typed_yes(&format!("This discards {subject}, and cannot be undone."))?;
     }
     endpoint.call(routes::purge_deleted_bucket(name, &PurgeDeletedRequest { id: *id })).await?;
     HistoryOutput::new(endpoint)
-        .print_result(&[format!("Purged {subject}. Garbage collection frees the space.")], deleted)
+        .print_text_or_json(&[format!("Purged {subject}. Garbage collection frees the space.")], deleted)
 }

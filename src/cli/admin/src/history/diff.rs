@@ -39,10 +39,10 @@ pub async fn run(
         }
         output.set_progress(format!("Comparing: {} so far", format_count(total, "difference")));
     }
-    if total == 0 && bucket.matches_nothing(&start, &target.prefix, false).await {
-        output.print_note(&format!("Nothing matches {target} at either moment, so nothing was compared."));
+    if total == 0 && bucket.query_matches_nothing(&start, &target.prefix, false).await {
+        output.print_to_stderr(&format!("Nothing matches {target} at either moment, so nothing was compared."));
     } else if total == 0 && !endpoint.json {
-        output.print_note("No differences.");
+        output.print_to_stderr("No differences.");
     }
     Ok(())
 }

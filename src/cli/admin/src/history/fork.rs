@@ -29,7 +29,7 @@ async fn create_fork(endpoint: &AdminEndpoint, source: &ForkSourceArgument, name
     let bucket = BucketHistoryClient { endpoint, name: &source.bucket };
     let at = bucket.resolve_moment(&source.at).await?;
     let origin = if at == ResolvedMoment::Now { source.bucket.clone() } else { format!("{}@{at}", source.bucket) };
-    let flags = endpoint.command_flags();
+    let flags = endpoint.flags_for_suggested_command();
     let resume_advice = format!(
         "the fork {name} is unfinished; resume it with `cairn fork {origin} {name}{flags}`, or delete it with \
          `cairn fork --abort {name}{flags}`"
@@ -59,7 +59,7 @@ async fn create_fork(endpoint: &AdminEndpoint, source: &ForkSourceArgument, name
     let line = format!("Forked {origin} to {name}: {}, {}.", format_count(copied, "object"), ByteSize(bytes));
     let summary =
         json!({ "bucket": name, "source": source.bucket, "at": at.to_string(), "copied": copied, "bytes": bytes });
-    output.print_result(&[line], &summary)
+    output.print_text_or_json(&[line], &summary)
 }
 
 async fn abort_fork(endpoint: &AdminEndpoint, name: &str) -> Result<()> {
@@ -68,5 +68,8 @@ async fn abort_fork(endpoint: &AdminEndpoint, name: &str) -> Result<()> {
         output.set_progress(format!("Deleting the objects of {name}"));
     }
     output.end_progress();
-    output.print_result(&[format!("Deleted the unfinished fork {name}.")], &json!({ "bucket": name, "aborted": true }))
+    output.print_text_or_json(
+        &[format!("Deleted the unfinished fork {name}.")],
+        &json!({ "bucket": name, "aborted": true }),
+    )
 }

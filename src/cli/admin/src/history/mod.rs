@@ -46,11 +46,11 @@ async fn run_unboxed(mut command: TimeTravelCommand) -> Result<()> {
             snapshots::delete(&endpoint, &bucket, &names, consent).await
         }
         TimeTravelCommand::Snapshot(SnapshotCommand::Diff { target, from, to, mut endpoint }) => {
-            let target = target.resolve_alias(&mut endpoint).await?;
+            let target = target.select_alias_and_parse(&mut endpoint).await?;
             diff::run(&endpoint, &target, &from, &to).await
         }
         TimeTravelCommand::Snapshot(SnapshotCommand::Restore { target, name, options, mut endpoint }) => {
-            let target = target.resolve_alias(&mut endpoint).await?;
+            let target = target.select_alias_and_parse(&mut endpoint).await?;
             restore::run(&endpoint, &target, &MomentArgument::Snapshot(name), options).await
         }
         TimeTravelCommand::Snapshot(SnapshotCommand::Schedule { bucket, name, every, keep, consent, endpoint }) => {
@@ -66,11 +66,11 @@ async fn run_unboxed(mut command: TimeTravelCommand) -> Result<()> {
             window::set(&endpoint, &bucket, length, consent).await
         }
         TimeTravelCommand::History(HistorySubcommand::Purge { object, consent, mut endpoint }) => {
-            let object = object.resolve_alias(&mut endpoint).await?;
+            let object = object.select_alias_and_parse(&mut endpoint).await?;
             purge::run(&endpoint, &object, consent).await
         }
         TimeTravelCommand::Rewind { target, to, options, mut endpoint } => {
-            let target = target.resolve_alias(&mut endpoint).await?;
+            let target = target.select_alias_and_parse(&mut endpoint).await?;
             restore::run(&endpoint, &target, &to, options).await
         }
         TimeTravelCommand::Fork(arguments) => fork::run(arguments).await,

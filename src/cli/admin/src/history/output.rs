@@ -36,7 +36,7 @@ impl HistoryOutput {
     }
 
     /// Prints a result as lines of text, or as one line of JSON.
-    pub fn print_result(&mut self, lines: &[String], json: &impl Serialize) -> Result<()> {
+    pub fn print_text_or_json(&mut self, lines: &[String], json: &impl Serialize) -> Result<()> {
         if self.json { self.print([serde_json::to_string(json)?]) } else { self.print(lines.iter().cloned()) }
     }
 
@@ -57,13 +57,13 @@ impl HistoryOutput {
             if self.json {
                 self.print([json!({ "action": "failed", "key": key, "code": code, "message": message }).to_string()])?;
             } else {
-                self.print_note(&format!("failed: {key}: {message} ({code})"));
+                self.print_to_stderr(&format!("failed: {key}: {message} ({code})"));
             }
         }
         Ok(())
     }
 
-    pub fn print_note(&self, text: &str) {
+    pub fn print_to_stderr(&self, text: &str) {
         // There is nowhere to report a failure of standard error.
         drop(self.progress.suspend(|| writeln!(io::stderr(), "{}", escape_for_terminal(text))));
     }

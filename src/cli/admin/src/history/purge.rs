@@ -1,7 +1,7 @@
 //! `cairn history purge`: removes a key's past states for good.
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::history::PurgeKeyRequest;
 use cairn_gateway_admin_types::routes;
@@ -20,7 +20,9 @@ pub async fn run(endpoint: &AdminEndpoint, object: &HistoryTarget, consent: Cons
             Some(overview) => format_count(overview.snapshots.len() as u64, "snapshot"),
             None => "all snapshots".to_owned(),
         };
-        confirm(&format!("This removes 1 key, {object}, from {snapshots} and the window, and cannot be undone."))?;
+        require_typed_yes(&format!(
+            "This removes 1 key, {object}, from {snapshots} and the window, and cannot be undone."
+        ))?;
     }
     let mut output = HistoryOutput::new(endpoint);
     let mut removed = 0_u64;
@@ -36,22 +38,22 @@ pub async fn run(endpoint: &AdminEndpoint, object: &HistoryTarget, consent: Cons
     }
     output.end_progress();
     // A purge needs no right to list versions, so this check may fail.
-    if has_version(endpoint, object).await.unwrap_or(false) {
-        output.print_note(&format!(
+    if query_has_live_version(endpoint, object).await.unwrap_or(false) {
+        output.print_to_stderr(&format!(
             "{object} still has a version, which a purge keeps. To erase it, remove all its versions, and purge again."
         ));
     } else if removed == 0 {
-        output.print_note(&format!(
+        output.print_to_stderr(&format!(
             "Nothing matches {object} in history. A purge takes one exact key, not a folder or a glob."
         ));
     }
     let line = format!("Purged {} of {object}.", format_count(removed, "past state"));
-    output.print_result(&[line], &json!({ "bucket": object.bucket, "key": object.prefix, "removed": removed }))
+    output.print_text_or_json(&[line], &json!({ "bucket": object.bucket, "key": object.prefix, "removed": removed }))
 }
 
 /// Returns whether the key has a current or noncurrent version that is not a delete marker.
-async fn has_version(endpoint: &AdminEndpoint, object: &HistoryTarget) -> Result<bool> {
-    let store = endpoint.connect()?;
+async fn query_has_live_version(endpoint: &AdminEndpoint, object: &HistoryTarget) -> Result<bool> {
+    let store = endpoint.create_client()?;
     let mut lister = BucketLister::for_prefix(&store, &object.bucket, object.prefix.clone());
     while let Some((_, version)) = lister.next_version(Some(&object.prefix)).await? {
         if !version.is_marker {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::history::{self, RestoreAction, RestoreStep, RestoredKey};
 use cairn_gateway_admin_types::routes;
@@ -89,7 +89,7 @@ pub async fn run(
     }
     if preview.failed > 0 && !skip_failed {
         let failed = format_count(preview.failed, "key");
-        restore.output.print_result(
+        restore.output.print_text_or_json(
             &[],
             &restore.json_summary(&RewindTotals { failed: preview.failed, ..RewindTotals::default() }, false),
         )?;
@@ -101,13 +101,13 @@ pub async fn run(
     }
     if needs_confirmation && !options.dry_run {
         if preview.is_empty() {
-            return restore.report_outcome(&preview, false).await;
+            return restore.print_outcome_or_fail(&preview, false).await;
         }
         let undo = if options.no_undo { " No undo snapshot is taken." } else { "" };
-        confirm(&format!("This returns {target} to {}: {}.{undo}", restore.to, preview.describe(true)))?;
+        require_typed_yes(&format!("This returns {target} to {}: {}.{undo}", restore.to, preview.describe(true)))?;
     }
     let totals = restore.run_pass(options).await?;
-    restore.report_outcome(&totals, options.dry_run).await
+    restore.print_outcome_or_fail(&totals, options.dry_run).await
 }
 
 impl RewindRun<'_> {
@@ -130,13 +130,13 @@ impl RewindRun<'_> {
         loop {
             totals.add(&step);
             if let (false, Some(warning)) = (has_warned, &step.warning) {
-                self.output.print_note(warning);
+                self.output.print_to_stderr(warning);
                 has_warned = true;
             }
             if let (None, Some(undo)) = (&totals.undo_snapshot, step.undo) {
                 // Print this early, so that the user has it even after an interruption.
                 if !self.bucket.endpoint.json {
-                    self.output.print_note(&format!("Saved the previous state as snapshot {undo}."));
+                    self.output.print_to_stderr(&format!("Saved the previous state as snapshot {undo}."));
                 }
                 totals.undo_snapshot = Some(undo);
             }
@@ -164,13 +164,13 @@ impl RewindRun<'_> {
     }
 
     /// Prints the summary, and fails if any key failed.
-    async fn report_outcome(&mut self, totals: &RewindTotals, dry_run: bool) -> Result<()> {
+    async fn print_outcome_or_fail(&mut self, totals: &RewindTotals, dry_run: bool) -> Result<()> {
         let target = self.target;
         let to = &self.to;
         // Not a failure: a restore that has removed a new folder may be repeated.
-        if totals.is_empty() && self.bucket.matches_nothing(to, &target.target.prefix, target.exact).await {
-            self.output.print_note(&format!("Nothing matches {target} at {to}; nothing was changed."));
-            return self.output.print_result(&[], &self.json_summary(totals, dry_run));
+        if totals.is_empty() && self.bucket.query_matches_nothing(to, &target.target.prefix, target.exact).await {
+            self.output.print_to_stderr(&format!("Nothing matches {target} at {to}; nothing was changed."));
+            return self.output.print_text_or_json(&[], &self.json_summary(totals, dry_run));
         }
         let mut lines = vec![match (totals.is_empty(), dry_run) {
             (true, _) if self.missing_only => format!("{target} lacks no object of {to}; nothing was changed."),
@@ -193,7 +193,7 @@ impl RewindRun<'_> {
                 self.command_line_for(&ResolvedMoment::Snapshot(undo))
             )
         }));
-        self.output.print_result(&lines, &self.json_summary(totals, dry_run))?;
+        self.output.print_text_or_json(&lines, &self.json_summary(totals, dry_run))?;
         let outcome = if dry_run { "cannot" } else { "could not" };
         ensure!(totals.failed == 0, "{} {outcome} be returned to {to}", format_count(totals.failed, "key"));
         Ok(())
@@ -225,7 +225,7 @@ impl RewindRun<'_> {
     fn command_line_for(&self, point: &ResolvedMoment) -> String {
         let target = self.target.to_arguments();
         let missing_only_flag = if self.missing_only && *point == self.to { " --missing-only" } else { "" };
-        let endpoint = self.bucket.endpoint.command_flags();
+        let endpoint = self.bucket.endpoint.flags_for_suggested_command();
         match point {
             ResolvedMoment::Time(_) => format!("cairn rewind {target} --to {point}{missing_only_flag}{endpoint}"),
             _ => format!("cairn snapshot restore {target} {point}{missing_only_flag}{endpoint}"),

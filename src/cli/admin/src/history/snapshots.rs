@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::history::{HistoryOverview, NamedPoint, NewSchedule};
 use cairn_gateway_admin_types::routes;
@@ -32,7 +32,7 @@ pub async fn create(
         endpoint.call(routes::add_snapshot(bucket.name, &NamedPoint { name, at: Some(at.to_api_string()) })).await?;
     let store = endpoint.alias().map_or("s3://".to_owned(), |alias| format!("{alias}/"));
     let line = format!("Created snapshot {}. Read it as {store}{}", snapshot.name, snapshot.bucket);
-    HistoryOutput::new(endpoint).print_result(&[line], &snapshot)
+    HistoryOutput::new(endpoint).print_text_or_json(&[line], &snapshot)
 }
 
 pub async fn list(endpoint: &AdminEndpoint, bucket: &str) -> Result<()> {
@@ -41,7 +41,8 @@ pub async fn list(endpoint: &AdminEndpoint, bucket: &str) -> Result<()> {
     if lines.is_empty() {
         lines.push(format!("{bucket} has no snapshots."));
     }
-    HistoryOutput::new(endpoint).print_result(&lines, &json!({ "bucket": bucket, "snapshots": overview.snapshots }))
+    HistoryOutput::new(endpoint)
+        .print_text_or_json(&lines, &json!({ "bucket": bucket, "snapshots": overview.snapshots }))
 }
 
 /// Formats the snapshots of a bucket's overview; no lines if it has none.
@@ -78,7 +79,7 @@ pub async fn delete(endpoint: &AdminEndpoint, bucket: &str, names: &[String], co
     }
     if needs_confirmation(consent.yes) {
         let total = format_count(names.len() as u64, "snapshot");
-        confirm(&format!(
+        require_typed_yes(&format!(
             "This deletes {total} of {bucket} ({}), and cannot be undone.{usage_note}",
             names.join(", ")
         ))?;
@@ -87,7 +88,10 @@ pub async fn delete(endpoint: &AdminEndpoint, bucket: &str, names: &[String], co
     for name in names {
         let response = endpoint.call(routes::remove_snapshot(bucket, name)).await;
         response.with_context(|| format!("failed to delete snapshot {name}"))?;
-        output.print_result(&[format!("Deleted snapshot {name}.")], &json!({ "bucket": bucket, "deleted": name }))?;
+        output.print_text_or_json(
+            &[format!("Deleted snapshot {name}.")],
+            &json!({ "bucket": bucket, "deleted": name }),
+        )?;
     }
     Ok(())
 }
@@ -106,12 +110,12 @@ pub async fn set_schedule(
         None => Some(format!("This deletes any snapshots of the schedule {name} beyond the newest {keep}.")),
     };
     if let Some(warning) = warning.filter(|_| needs_confirmation(consent.yes)) {
-        confirm(&warning)?;
+        require_typed_yes(&warning)?;
     }
     let overview = endpoint.call(routes::put_schedule(bucket, name, &NewSchedule { every_ms, keep })).await?;
     let line =
         format!("Schedule {name} takes a snapshot every {} and keeps the newest {keep}.", format_duration_ms(every_ms));
-    HistoryOutput::new(endpoint).print_result(&[line], &overview)
+    HistoryOutput::new(endpoint).print_text_or_json(&[line], &overview)
 }
 
 /// Returns a warning if the new schedule deletes existing snapshots, at once or sooner than the old one would.
@@ -141,5 +145,6 @@ fn schedule_change_warning(
 
 pub async fn remove_schedule(endpoint: &AdminEndpoint, bucket: &str, name: &str) -> Result<()> {
     let overview = endpoint.call(routes::remove_schedule(bucket, name)).await?;
-    HistoryOutput::new(endpoint).print_result(&[format!("Removed schedule {name}. Its snapshots stay.")], &overview)
+    HistoryOutput::new(endpoint)
+        .print_text_or_json(&[format!("Removed schedule {name}. Its snapshots stay.")], &overview)
 }

@@ -71,7 +71,7 @@ impl PathArgument {
     }
 
     /// Returns the target, and selects its alias if it has one.
-    pub async fn resolve_alias(&self, endpoint: &mut AdminEndpoint) -> anyhow::Result<HistoryTarget> {
+    pub async fn select_alias_and_parse(&self, endpoint: &mut AdminEndpoint) -> anyhow::Result<HistoryTarget> {
         (self.parse)(endpoint.resolve_path_argument(&self.text).await?).map_err(anyhow::Error::msg)
     }
 }

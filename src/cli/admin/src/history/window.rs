@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::history::{HistoryOverview, NewWindow};
 use cairn_gateway_admin_types::routes;
@@ -21,7 +21,7 @@ pub const DEFAULT_WINDOW_SETTING: &str = "history-window";
 
 pub async fn show(endpoint: &AdminEndpoint, bucket: &str) -> Result<()> {
     let overview = BucketHistoryClient { endpoint, name: bucket }.fetch_overview().await?;
-    HistoryOutput::new(endpoint).print_result(&describe_overview(&overview), &overview)
+    HistoryOutput::new(endpoint).print_text_or_json(&describe_overview(&overview), &overview)
 }
 
 pub async fn set(
@@ -48,12 +48,14 @@ pub async fn set(
                     window_ms.unwrap_or(overview.default_window_ms),
                 )?;
             }
-            None => confirm(&format!("This discards any history of {} outside the new window.", bucket.name))?,
+            None => {
+                require_typed_yes(&format!("This discards any history of {} outside the new window.", bucket.name))?
+            }
         }
     }
     let overview = endpoint.call(routes::set_window(bucket.name, &NewWindow { window_ms })).await?;
     let line = format!("History window of {}: {}", bucket.name, describe_window(&overview));
-    HistoryOutput::new(endpoint).print_result(&[line], &overview)
+    HistoryOutput::new(endpoint).print_text_or_json(&[line], &overview)
 }
 
 /// Runs `cairn config set history-window`.
@@ -95,7 +97,7 @@ async fn describe_default_window_usage(endpoint: &AdminEndpoint) -> Result<Strin
     let mut versions = 0_u64;
     let mut bytes = 0_u64;
     let mut output = HistoryOutput::new(endpoint);
-    for name in endpoint.connect()?.list_bucket_names().await? {
+    for name in endpoint.create_client()?.list_bucket_names().await? {
         output.set_progress(format!("Counting the history of {name}"));
         let HistoryOverview { window_ms, usage, .. } =
             BucketHistoryClient { endpoint, name: &name }.fetch_overview().await?;
@@ -117,7 +119,7 @@ fn confirm_if_shorter(subject: &str, old_ms: u64, new_ms: u64) -> Result<()> {
     if new_ms >= old_ms {
         return Ok(());
     }
-    confirm(&format!(
+    require_typed_yes(&format!(
         "This changes the history window of {subject} from {} to {}. History outside the new window is discarded; \
          snapshots stay.",
         format_window(old_ms),

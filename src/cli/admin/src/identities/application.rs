@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, bail, ensure};
 use cairn_cli_common::confirm::shell_quote;
 use cairn_cli_common::endpoint::AdminEndpoint;
-use cairn_cli_common::{json::print_json_or_text, terminal::print};
+use cairn_cli_common::{json::print_json_or_text, terminal::print_or_exit};
 use cairn_gateway_admin_types::call::RawBody;
 use cairn_gateway_admin_types::client_settings::ClientSettings;
 use cairn_gateway_admin_types::identities::{AccessKeyFields, CreatedKey};
@@ -33,7 +33,8 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
         };
     }
     let timeout = endpoint.connection.timeout.map_or(REGION_TIMEOUT, Into::into);
-    let region = endpoint.connect()?.discover_region(timeout).await.context("failed to find the cluster's region")?;
+    let region =
+        endpoint.create_client()?.discover_region(timeout).await.context("failed to find the cluster's region")?;
     let ca = endpoint.connection.ca.as_deref().map(std::path::absolute).transpose()?;
     let ca = ca.map(|path| path.to_string_lossy().into_owned());
 
@@ -57,7 +58,9 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
         "secret_key": settings.secret_key,
         "expires": created.key.expires,
     });
-    print_json_or_text(&endpoint, &summary, || print(&output::render_application(&app, &scope, &created, &settings)));
+    print_json_or_text(&endpoint, &summary, || {
+        print_or_exit(&output::render_application(&app, &scope, &created, &settings))
+    });
     Ok(())
 }
 
@@ -77,7 +80,7 @@ async fn create_user(
     };
     let created = steps.await;
     if created.is_err() && endpoint.call(routes::remove_user(name)).await.is_err() {
-        let remedy = format!("cairn user remove {}{}", shell_quote(name), endpoint.command_flags());
+        let remedy = format!("cairn user remove {}{}", shell_quote(name), endpoint.flags_for_suggested_command());
         return created.context(format!("the user {name} may be left behind; run `{remedy}` before you try again"));
     }
     created
@@ -89,7 +92,7 @@ fn add_error_advice(error: Error, name: &str, endpoint: &AdminEndpoint) -> Error
             "the user {name} already exists; choose another name, or add a key with that user's permissions: \
              `cairn key add {}{}`",
             shell_quote(name),
-            endpoint.command_flags()
+            endpoint.flags_for_suggested_command()
         )),
         Some("AccessDenied") => error.context(
             "only root can create an application's key; other administrators use `cairn user add` and \

@@ -1,7 +1,7 @@
 //! Confirmation before an identity or secret is destroyed. No history keeps those.
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_gateway_admin_types::routes;
 use http::StatusCode;
@@ -14,7 +14,9 @@ pub(super) async fn confirm_user_removal(endpoint: &AdminEndpoint, name: &str, y
         none_if_denied(endpoint.call(routes::user(name)).await)?.map_or("their access keys".to_owned(), |details| {
             format_count(details.keys.len() as u64 + u64::from(!details.user.access_key.is_empty()), "access key")
         });
-    confirm(&format!("This removes the user {name} and {keys}, and cannot be undone. `cairn user disable` can."))
+    require_typed_yes(&format!(
+        "This removes the user {name} and {keys}, and cannot be undone. `cairn user disable` can."
+    ))
 }
 
 pub(super) async fn confirm_policy_removal(endpoint: &AdminEndpoint, name: &str, yes: bool) -> Result<()> {
@@ -22,7 +24,7 @@ pub(super) async fn confirm_policy_removal(endpoint: &AdminEndpoint, name: &str,
         return Ok(());
     }
     none_if_denied(endpoint.call(routes::policy(name)).await)?;
-    confirm(&format!("This removes the policy {name}, and cannot be undone."))
+    require_typed_yes(&format!("This removes the policy {name}, and cannot be undone."))
 }
 
 /// Asks before the secret of an access key stops working. `verb` describes the change.
@@ -38,7 +40,7 @@ pub(super) async fn confirm_secret_revocation(
     // The owner is only a detail of the question, and the change reports an unknown key itself.
     let owner = endpoint.call(routes::key(access_key)).await.ok().and_then(|key| key.user);
     let owner = owner.map(|user| format!(" of {user}")).unwrap_or_default();
-    confirm(&format!("This {verb} the access key {access_key}{owner}, and cannot be undone."))
+    require_typed_yes(&format!("This {verb} the access key {access_key}{owner}, and cannot be undone."))
 }
 
 /// A caller may have the right to remove something, but not to read it.

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::AdminEndpoint;
-use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::print};
+use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::print_or_exit};
 use cairn_gateway_admin_types::call::{AdminCall, RawBody};
 use cairn_gateway_admin_types::identities::{self, AccessKeyFields, NewUser};
 use cairn_gateway_admin_types::routes;
@@ -68,8 +68,12 @@ async fn run_user_command_unboxed(command: UserCommand) -> Result<()> {
             .await
         }
         UserCommand::Detach { name, attachment, endpoint } => {
-            outcome::detach(&endpoint, UserOrGroupArgs { user: Some(name), group: attachment.group }, attachment.policy)
-                .await
+            outcome::detach_policy_or_leave_group(
+                &endpoint,
+                UserOrGroupArgs { user: Some(name), group: attachment.group },
+                attachment.policy,
+            )
+            .await
         }
         UserCommand::Remove { name, yes, endpoint } => {
             consent::confirm_user_removal(&endpoint, &name, yes).await?;
@@ -114,7 +118,7 @@ async fn run_group_command_unboxed(command: IamGroupCommand) -> Result<()> {
             attach_policy_or_member(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
         }
         IamGroupCommand::Detach { name, user, policy, endpoint } => {
-            outcome::detach(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
+            outcome::detach_policy_or_leave_group(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
         }
     }
 }
@@ -148,7 +152,9 @@ async fn run_policy_command_unboxed(command: PolicyCommand) -> Result<()> {
         PolicyCommand::Attach { name, holder, endpoint } => {
             attach_policy_or_member(&endpoint, holder, Some(name)).await
         }
-        PolicyCommand::Detach { name, holder, endpoint } => outcome::detach(&endpoint, holder, Some(name)).await,
+        PolicyCommand::Detach { name, holder, endpoint } => {
+            outcome::detach_policy_or_leave_group(&endpoint, holder, Some(name)).await
+        }
     }
 }
 
@@ -205,7 +211,7 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
             let details = endpoint.call(routes::user(&user)).await?;
             let first_key = output::first_access_key(&details.user);
             print_json_or_text(&endpoint, &json!({ "keys": details.keys, "first_key": first_key }), || {
-                print(&output::render_keys(&details.keys));
+                print_or_exit(&output::render_keys(&details.keys));
                 if let Some(key) = first_key {
                     errln!("The user also has the first key {key}.");
                 }

@@ -24,14 +24,18 @@ pub(super) async fn add_group(endpoint: &AdminEndpoint, name: &str) -> Result<()
         Some(false) => "The group already exists, and keeps its members and policies.",
         None => "The group was created, or existed already.",
     };
-    report_change(endpoint, is_new, message);
+    print_change(endpoint, is_new, message);
     Ok(())
 }
 
 /// Detaches `policy` from the user or group. Without a policy, removes the user from the group.
 ///
 /// If there was nothing to detach, says so and succeeds, because provisioning scripts repeat the command.
-pub(super) async fn detach(endpoint: &AdminEndpoint, holder: UserOrGroupArgs, policy: Option<String>) -> Result<()> {
+pub(super) async fn detach_policy_or_leave_group(
+    endpoint: &AdminEndpoint,
+    holder: UserOrGroupArgs,
+    policy: Option<String>,
+) -> Result<()> {
     let user = match &holder.user {
         Some(name) => none_if_denied(endpoint.call(routes::user(name)).await)?,
         None => None,
@@ -64,9 +68,9 @@ pub(super) async fn detach(endpoint: &AdminEndpoint, holder: UserOrGroupArgs, po
         warn_if_inherited(endpoint, user, policy).await;
     }
     match was_attached {
-        Some(true) => report_change(endpoint, was_attached, "Detached."),
-        Some(false) => report_change(endpoint, was_attached, &format!("Nothing changed: {problem}.")),
-        None => report_change(endpoint, None, "Detached, if it was attached."),
+        Some(true) => print_change(endpoint, was_attached, "Detached."),
+        Some(false) => print_change(endpoint, was_attached, &format!("Nothing changed: {problem}.")),
+        None => print_change(endpoint, None, "Detached, if it was attached."),
     }
     Ok(())
 }
@@ -99,6 +103,6 @@ pub(super) async fn warn_about_key(endpoint: &AdminEndpoint, key: &AccessKeyDeta
 }
 
 /// `is_changed` is `None` if the caller may not read the earlier state.
-fn report_change(endpoint: &AdminEndpoint, is_changed: Option<bool>, message: &str) {
+fn print_change(endpoint: &AdminEndpoint, is_changed: Option<bool>, message: &str) {
     print_json_or_text(endpoint, &json!({ "done": true, "changed": is_changed }), || outln!("{message}"));
 }

@@ -204,6 +204,6 @@ fn print_and_check_report(endpoint: &AdminEndpoint, report: ComparisonReport) ->
     });
     let report = report.ensure_complete()?;
     let differences = report.difference_count() + report.drift.len() as u64;
-    ensure!(differences == 0, "found {}", status::pluralize(differences, "difference"));
+    ensure!(differences == 0, "found {}", status::count_with_noun(differences, "difference"));
     Ok(())
 }

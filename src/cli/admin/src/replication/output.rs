@@ -4,7 +4,7 @@ use cairn_cli_common::terminal::escape_for_terminal;
 use cairn_gateway_admin_types::replication::ReplicaDifference;
 
 use super::report::BucketComparison;
-use super::status::pluralize;
+use super::status::count_with_noun;
 
 pub(super) fn render_difference(
     bucket: &str,
@@ -16,13 +16,13 @@ pub(super) fn render_difference(
 
 pub(super) fn render_summary(report: &BucketComparison) -> String {
     let BucketComparison { missing, changed, extra, newer, in_flight, .. } = report;
-    let mut text = format!("{}: {} compared, ", report.name(), pluralize(report.compared, "version"));
+    let mut text = format!("{}: {} compared, ", report.name(), count_with_noun(report.compared, "version"));
     text += &match report.difference_count() {
         0 => "no differences\n".to_owned(),
         _ => format!("{missing} missing, {changed} changed, {extra} extra, {newer} newer\n"),
     };
     if *in_flight > 0 {
-        text += &format!("  Not counted: {} made during the comparison.\n", pluralize(*in_flight, "change"));
+        text += &format!("  Not counted: {} made during the comparison.\n", count_with_noun(*in_flight, "change"));
     }
     text.extend(report.notes.iter().map(|note| format!("  {}\n", escape_for_terminal(note))));
     text
@@ -30,7 +30,7 @@ pub(super) fn render_summary(report: &BucketComparison) -> String {
 
 pub(super) fn render_advice(report: &BucketComparison, flags: &str) -> String {
     let bucket = &report.bucket;
-    let versions = pluralize(report.to_send, "version");
+    let versions = count_with_noun(report.to_send, "version");
     let send = (report.to_send > 0)
         .then(|| format!("  To send {versions}, run `cairn replication resync {bucket}{flags}`.\n"));
     send.unwrap_or_default() + &render_target_only_changes(report, false, flags)
@@ -39,19 +39,19 @@ pub(super) fn render_advice(report: &BucketComparison, flags: &str) -> String {
 pub(super) fn render_plan(report: &BucketComparison, overwrite: bool, flags: &str) -> String {
     format!(
         "  To send: {}.\n{}",
-        pluralize(report.to_send, "version"),
+        count_with_noun(report.to_send, "version"),
         render_target_only_changes(report, overwrite, flags)
     )
 }
 
 pub(super) fn render_queued(report: &BucketComparison) -> String {
-    format!("{}: queued {}\n", report.name(), pluralize(report.queued, "version"))
+    format!("{}: queued {}\n", report.name(), count_with_noun(report.queued, "version"))
 }
 
 /// Describes what becomes of the changes that only the target has.
 fn render_target_only_changes(report: &BucketComparison, overwrite: bool, flags: &str) -> String {
     let bucket = &report.bucket;
-    let changes = pluralize(report.to_overwrite, "change");
+    let changes = count_with_noun(report.to_overwrite, "change");
     let effect = match report.versioned {
         true => "The target keeps replaced objects as noncurrent versions.",
         false => "This destroys data: the target does not report versioning, so it loses those objects for good.",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, format_count};
+use cairn_cli_common::confirm::{format_count, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 
 use super::verify::{ComparisonPass, ComparisonReport, ReplicationScope, run_comparison_pass};
@@ -52,7 +52,10 @@ pub(super) async fn resync_each(
         }
         let overwrite_count: u64 = plan.buckets.iter().map(|bucket| bucket.to_overwrite).sum();
         if needs_confirmation && overwrite_count > 0 {
-            confirm(&format!("This overwrites {} that only the target has.", format_count(overwrite_count, "change")))?;
+            require_typed_yes(&format!(
+                "This overwrites {} that only the target has.",
+                format_count(overwrite_count, "change")
+            ))?;
         }
     }
     let resend_report = run_comparison_pass(endpoint, scope, ComparisonPass::Resync { overwrite }).await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytesize::ByteSize;
 use cairn_cli_common::outln;
-use cairn_cli_common::terminal::{escape_for_terminal, print};
+use cairn_cli_common::terminal::{escape_for_terminal, print_or_exit};
 use cairn_gateway_admin_types::status::ReplicationQueue;
 
 /// The last second of the year 9999, beyond which a time cannot be formatted.
@@ -14,7 +14,7 @@ pub(super) fn print_all(queues: &[ReplicationQueue]) {
     if queues.is_empty() {
         outln!("No bucket is replicated.");
     }
-    queues.iter().for_each(|queue| print(&render_queue(queue)));
+    queues.iter().for_each(|queue| print_or_exit(&render_queue(queue)));
 }
 
 pub(crate) fn render_queue(queue: &ReplicationQueue) -> String {
@@ -44,6 +44,6 @@ pub(super) fn queue_label(queue: &ReplicationQueue) -> String {
 }
 
 /// Returns a number with a noun in the singular or the plural.
-pub(super) fn pluralize(number: u64, noun: &str) -> String {
+pub(super) fn count_with_noun(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

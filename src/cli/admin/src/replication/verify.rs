@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::error::format_error_chain;
-use cairn_cli_common::terminal::print;
+use cairn_cli_common::terminal::print_or_exit;
 use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, DivergenceRemedy};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::ReplicationQueue;
@@ -66,13 +66,14 @@ pub(super) async fn run_comparison_pass(
         progress.finish_and_clear();
         bucket.error = result.err().map(|error| format!("{}: {}", queue_label(&queue), format_error_chain(&error)));
         if !endpoint.json && bucket.error.is_none() {
-            print(&match pass {
+            print_or_exit(&match pass {
                 ComparisonPass::Verify => {
-                    output::render_summary(&bucket) + &output::render_advice(&bucket, &endpoint.command_flags())
+                    output::render_summary(&bucket)
+                        + &output::render_advice(&bucket, &endpoint.flags_for_suggested_command())
                 }
                 ComparisonPass::Plan { overwrite } => {
                     output::render_summary(&bucket)
-                        + &output::render_plan(&bucket, overwrite, &endpoint.command_flags())
+                        + &output::render_plan(&bucket, overwrite, &endpoint.flags_for_suggested_command())
                 }
                 ComparisonPass::Resync { .. } => output::render_queued(&bucket),
             });
@@ -104,7 +105,7 @@ async fn compare_bucket(
                 .iter()
                 .map(|difference| output::render_difference(&queue.bucket, difference))
                 .collect();
-            progress.suspend(|| print(&lines));
+            progress.suspend(|| print_or_exit(&lines));
         }
         let next = page.next.take();
         report.add_page(page);

@@ -43,7 +43,8 @@ pub async fn wait_until_sent(
             let name = queue_label(queue);
             let entries = queue.entries;
             ensure!(!queue.paused, "replication of {name} is paused with {entries} queued; enable its rule");
-            let transfer_secs = if is_failing(queue) { 0 } else { queue.bytes / entries.max(1) / MIN_BYTES_PER_SECOND };
+            let transfer_secs =
+                if has_retryable_failures(queue) { 0 } else { queue.bytes / entries.max(1) / MIN_BYTES_PER_SECOND };
             let stall_duration =
                 watcher.queues.get(&name).map_or(Duration::ZERO, |progress| progress.last_progress_at.elapsed());
             if stall_duration > stall_timeout.saturating_add(Duration::from_secs(transfer_secs)) {
@@ -73,9 +74,9 @@ pub(super) async fn wait_until_settled(
     let mut watcher = QueueWatcher::new();
     loop {
         let queues = watcher.poll(endpoint, scope).await?;
-        let is_settled = queues
-            .iter()
-            .all(|(queue, has_caught_up)| *has_caught_up || queue.paused || queue.held || is_failing(queue));
+        let is_settled = queues.iter().all(|(queue, has_caught_up)| {
+            *has_caught_up || queue.paused || queue.held || has_retryable_failures(queue)
+        });
         if is_settled || watcher.started_at.elapsed() >= timeout {
             return Ok(queues);
         }
@@ -83,7 +84,7 @@ pub(super) async fn wait_until_settled(
     }
 }
 
-fn is_failing(queue: &ReplicationQueue) -> bool {
+fn has_retryable_failures(queue: &ReplicationQueue) -> bool {
     queue.failed > queue.refused
 }
 
@@ -128,7 +129,7 @@ impl QueueWatcher {
             // While the oldest entry stays, the lag grows with the clock.
             let has_oldest_left =
                 lag + Duration::from_secs(2) < progress.lag + (requested_at - progress.last_progress_at);
-            if queue.entries < progress.entries || has_oldest_left || has_scanned && !is_failing(&queue) {
+            if queue.entries < progress.entries || has_oldest_left || has_scanned && !has_retryable_failures(&queue) {
                 (progress.last_progress_at, progress.entries, progress.lag) = (now, queue.entries, lag);
             }
             let has_caught_up = !queue.scanning && (queue.entries == 0 || lag < requested_at - progress.cutoff);

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::errln;
 use cairn_cli_common::place::parse_bucket_name;
-use cairn_cli_common::terminal::{escape_for_terminal, print};
+use cairn_cli_common::terminal::{escape_for_terminal, print_or_exit};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::trace::TraceLine;
 use clap::Args;
@@ -58,12 +58,12 @@ pub fn run(command: TraceArgs) -> BoxFuture<'static, Result<()>> {
         let (lines, mut queue) = mpsc::channel::<String>(OUTPUT_QUEUE_LEN);
         let printer = tokio::task::spawn_blocking(move || {
             while let Some(line) = queue.blocking_recv() {
-                print(&line);
+                print_or_exit(&line);
             }
         });
         let mut output = TraceOutput { lines, is_json: command.endpoint.json, lost: 0 };
         let result = follow_trace(&command, &mut output).await;
-        output.finish().await;
+        output.flush_lost_notice().await;
         printer.await?;
         result
     })
@@ -143,7 +143,7 @@ impl TraceOutput {
         Ok(())
     }
 
-    async fn finish(self) {
+    async fn flush_lost_notice(self) {
         if self.lost > 0 {
             // This fails only if the printer has panicked, which the caller reports.
             let _ = self.lines.send(self.lost_notice()).await;

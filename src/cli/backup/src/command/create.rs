@@ -15,7 +15,7 @@ use crate::repository::LockPurpose;
 
 pub(super) async fn run(arguments: &CreateBackupArgs) -> Result<()> {
     let started_at = Instant::now();
-    let destination = DestinationRepository::open(arguments).await?;
+    let destination = DestinationRepository::open_or_create(arguments).await?;
     if destination.is_new && !arguments.endpoint.json {
         outln!("Created a new repository in {}", destination.address);
     }

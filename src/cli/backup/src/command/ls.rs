@@ -20,7 +20,7 @@ use crate::repository::{BackupIndex, CheckDepth, LockPurpose, Repository, format
 pub(super) async fn run(arguments: &BackupLsArgs) -> Result<()> {
     let destination = &arguments.destination;
     let repository = Repository::open(&destination.location, &destination.options).await?;
-    match with_repository_lock(&repository, LockPurpose::Verify, async |_| list_contents(&repository, arguments).await)
+    match with_repository_lock(&repository, LockPurpose::Verify, async |_| print_contents(&repository, arguments).await)
         .await
     {
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::BrokenPipe) => Ok(()),
@@ -28,18 +28,18 @@ pub(super) async fn run(arguments: &BackupLsArgs) -> Result<()> {
     }
 }
 
-async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Result<()> {
+async fn print_contents(repository: &Repository, arguments: &BackupLsArgs) -> Result<()> {
     // A listing is often piped to a pager, which would compete with a prompt for the terminal.
     let index = Box::pin(choose_backup(repository, arguments.backup.as_deref(), false)).await?;
-    print_note(arguments, &format!("Backup {} of {}", index.name, index.formatted_time()));
+    print_note_unless_json(arguments, &format!("Backup {} of {}", index.name, index.formatted_time()));
     if arguments.damaged {
-        return list_damaged(repository, &index, arguments).await;
+        return find_and_print_damage(repository, &index, arguments).await;
     }
-    let root = UnpackedGroup::unpack(repository, &index, ROOT_GROUP).await?;
+    let root = UnpackedGroup::unpack_to_temp_dir(repository, &index, ROOT_GROUP).await?;
     let Some(location) = &arguments.path else {
         let buckets = root.list_buckets()?;
         if buckets.is_empty() {
-            print_note(arguments, "It has no buckets.");
+            print_note_unless_json(arguments, "It has no buckets.");
         }
         return buckets.iter().try_for_each(|bucket| {
             let name = &bucket.name;
@@ -49,11 +49,11 @@ async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Res
     };
     let (name, path) = place::split_bucket_and_path(location)?;
     let bucket = root.find_bucket(&index, name)?;
-    let group = UnpackedGroup::unpack(repository, &index, bucket.group).await?;
+    let group = UnpackedGroup::unpack_to_temp_dir(repository, &index, bucket.group).await?;
     let mut is_found = false;
 
     // The versions of the key itself sort before all other keys that start with it.
-    let mut listing = group.list(bucket.id, path).with_versions(arguments.versions);
+    let mut listing = group.start_listing(bucket.id, path).with_versions(arguments.versions);
     'key: while !is_folder(path)
         && let Some(page) = listing.next_page().await?
     {
@@ -66,7 +66,7 @@ async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Res
         }
     }
     let mut listing = group
-        .list(bucket.id, &folder_prefix(path))
+        .start_listing(bucket.id, &folder_prefix(path))
         .with_versions(arguments.versions)
         .with_folders(!arguments.recursive);
     while let Some(page) = listing.next_page().await? {
@@ -81,19 +81,19 @@ async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Res
             escape_for_terminal(path)
         );
         let kind = if arguments.versions { "versions" } else { "current objects" };
-        print_note(arguments, &format!("Bucket {name} has no {kind} in it."));
+        print_note_unless_json(arguments, &format!("Bucket {name} has no {kind} in it."));
     }
     Ok(())
 }
 
-async fn list_damaged(repository: &Repository, index: &BackupIndex, arguments: &BackupLsArgs) -> Result<()> {
+async fn find_and_print_damage(repository: &Repository, index: &BackupIndex, arguments: &BackupLsArgs) -> Result<()> {
     let depth = if arguments.read_data { CheckDepth::Data } else { CheckDepth::Presence };
-    let damage = BackupDamage::find(repository, index, depth).await?;
+    let damage = BackupDamage::check_backup(repository, index, depth).await?;
     let mut print_result = Ok(());
     if damage.is_empty() {
         let message_end =
             if arguments.read_data { " or damaged." } else { ". Add --read-data to check the chunks for damage." };
-        print_note(arguments, &format!("Nothing is missing{message_end}"));
+        print_note_unless_json(arguments, &format!("Nothing is missing{message_end}"));
     }
     let report_losses = damage.for_each_loss(repository, index, |loss| {
         if print_result.is_ok() {
@@ -128,7 +128,7 @@ fn print_entry(arguments: &BackupLsArgs, entry: &VersionEntry) -> Result<()> {
     print_line(arguments, &value, &format!("{modified}  {size:>10}  {version}{key}"))
 }
 
-fn print_note(arguments: &BackupLsArgs, text: &str) {
+fn print_note_unless_json(arguments: &BackupLsArgs, text: &str) {
     if !arguments.destination.json {
         errln!("{text}");
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::{errln, outln};
 use cairn_storage_base::types::now_ms;
 use serde_json::json;
@@ -35,7 +35,7 @@ pub(super) async fn run(arguments: &PruneArgs) -> Result<()> {
                 repository.release_holds(cluster).await?;
             }
         }
-        let sweep_totals = repository.delete_unneeded(&to_keep, &to_delete, (!dry_run).then_some(lock)).await?;
+        let sweep_totals = repository.prune_or_dry_run(&to_keep, &to_delete, (!dry_run).then_some(lock)).await?;
         Ok((to_keep, to_delete, sweep_totals))
     };
     // A dry run must not keep a backup from starting.
@@ -72,7 +72,7 @@ async fn confirm_prune(
     to_delete: &[String],
     abandoned: &[String],
 ) -> Result<()> {
-    let PruneTotals { chunks, bytes } = repository.delete_unneeded(to_keep, to_delete, None).await?;
+    let PruneTotals { chunks, bytes } = repository.prune_or_dry_run(to_keep, to_delete, None).await?;
     if to_delete.is_empty() && bytes == 0 && abandoned.is_empty() {
         return Ok(());
     }
@@ -82,7 +82,7 @@ async fn confirm_prune(
     for name in to_delete {
         errln!("Will delete backup {name}");
     }
-    confirm_async(format!(
+    require_typed_yes_async(format!(
         "This deletes {} of {} in {repository}, and frees {}, including {}. It cannot be undone.",
         to_delete.len(),
         format_count((to_keep.len() + to_delete.len()) as u64, "backup"),
@@ -96,7 +96,7 @@ async fn confirm_prune(
 async fn plan_prune(repository: &Repository, arguments: &PruneArgs) -> Result<(Vec<BackupIndex>, Vec<String>)> {
     let names = repository.list_backup_names().await?;
     arguments.backup.iter().try_for_each(|name| repository.ensure_backup_listed(&names, name))?;
-    let holds = remaining_holds(repository, arguments).await?;
+    let holds = load_remaining_holds(repository, arguments).await?;
     let (mut to_delete, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| arguments.backup.contains(name));
     let mut indexes = Vec::new();
     for name in &others {
@@ -123,7 +123,7 @@ async fn plan_prune(repository: &Repository, arguments: &PruneArgs) -> Result<(V
 }
 
 /// Returns the holds that the operator does not give up. Fails if one of them is on a backup that `--backup` names.
-async fn remaining_holds(repository: &Repository, arguments: &PruneArgs) -> Result<Vec<RestoreHold>> {
+async fn load_remaining_holds(repository: &Repository, arguments: &PruneArgs) -> Result<Vec<RestoreHold>> {
     let mut holds = repository.list_holds().await?;
     for cluster in &arguments.abandon_restore {
         ensure!(

@@ -79,7 +79,7 @@ pub(super) async fn run(arguments: &VerifyBackupArgs) -> Result<()> {
     let verdicts =
         with_repository_lock(&repository, LockPurpose::Verify, async |_| verify_backups(&repository, arguments).await)
             .await?;
-    for name in repository.faulty_headers().await? {
+    for name in repository.find_faulty_headers().await? {
         errln!("warning: {name} is missing or damaged; the other copy is intact, and the next backup replaces it");
     }
     for fault in repository.faulty_blocks() {
@@ -129,7 +129,7 @@ async fn verify_backups(repository: &Repository, arguments: &VerifyBackupArgs) -
             Ok(index) => indexes.push(index),
             Err(error) => {
                 let mut report = BackupCheckReport::new(name);
-                report.add_fault(error.downcast()?);
+                report.count_and_list_fault(error.downcast()?);
                 verdicts.push(BackupVerdict { report, ..BackupVerdict::default() });
             }
         }
@@ -137,7 +137,8 @@ async fn verify_backups(repository: &Repository, arguments: &VerifyBackupArgs) -
     let depth = if arguments.read_data { CheckDepth::Data } else { CheckDepth::Presence };
     let given_keyring = Some(&arguments.master_keys.loaded).filter(|keyring| !keyring.key_ids().is_empty());
     for (index, report) in indexes.iter().zip(repository.check_backups(&indexes, depth).await?) {
-        let keys = if report.lacks_metadata { index.keys.clone() } else { Some(repository.needed_keys(index).await?) };
+        let keys =
+            if report.lacks_metadata { index.keys.clone() } else { Some(repository.load_needed_keys(index).await?) };
         let missing_keys =
             keys.as_ref().zip(given_keyring).map(|(keys, given_keyring)| keys.missing_master_keys(given_keyring));
         verdicts.push(BackupVerdict { report, lost_chunks: index.lost_chunks, keys, missing_keys });

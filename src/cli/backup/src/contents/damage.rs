@@ -34,7 +34,7 @@ impl BackupDamage {
     ///
     /// # Errors
     /// The repository cannot be read, or lacks the root group, without which no bucket can be found.
-    pub async fn find(repository: &Repository, index: &BackupIndex, depth: CheckDepth) -> Result<Self> {
+    pub async fn check_backup(repository: &Repository, index: &BackupIndex, depth: CheckDepth) -> Result<Self> {
         let mut damage = Self::default();
         let mut needed = damage.check_metadata(repository, index).await?;
         if let Some(fault) = damage.lost_groups.get(&ROOT_GROUP) {
@@ -45,8 +45,8 @@ impl BackupDamage {
         }
         let mut inventory = repository.list_stored_chunks().await?;
         let progress = ByteProgress::new("Checking chunks", Some(index.chunk_bytes));
-        let chunks =
-            stream::iter(needed.compare_with(&mut inventory)?).map(|chunk| repository.check_chunk(chunk, depth));
+        let chunks = stream::iter(needed.compare_with(&mut inventory)?)
+            .map(|chunk| repository.read_chunk_if_deep_check(chunk, depth));
         let mut chunks = chunks.buffer_unordered(CONCURRENT_CHUNK_CHECKS);
         while let Some(chunk) = chunks.try_next().await? {
             progress.add_bytes(chunk.entry.len.into());
@@ -113,7 +113,7 @@ impl BackupDamage {
         if self.is_empty() {
             return Ok(());
         }
-        let buckets = UnpackedGroup::unpack(repository, index, ROOT_GROUP).await?.list_buckets()?;
+        let buckets = UnpackedGroup::unpack_to_temp_dir(repository, index, ROOT_GROUP).await?.list_buckets()?;
         let buckets_of = |group: GroupId| buckets.iter().filter(move |bucket| bucket.group == group);
         let keyless_loss =
             |bucket, place, fault: &RepositoryFault| BackupLoss { bucket, key: None, place, fault: fault.clone() };
@@ -126,7 +126,7 @@ impl BackupDamage {
         }
         let mut reported_chunks = HashSet::new();
         for id in &self.affected_groups {
-            let group = UnpackedGroup::unpack(repository, index, *id).await?;
+            let group = UnpackedGroup::unpack_to_temp_dir(repository, index, *id).await?;
             for bucket in buckets_of(*id) {
                 LossSearch {
                     group: &group,

@@ -31,7 +31,7 @@ impl UnpackedGroup {
     ///
     /// # Errors
     /// The group's metadata is missing or damaged, or the directory cannot be written.
-    pub async fn unpack(repository: &Repository, index: &BackupIndex, group: GroupId) -> Result<Self> {
+    pub async fn unpack_to_temp_dir(repository: &Repository, index: &BackupIndex, group: GroupId) -> Result<Self> {
         let mut frames = repository.stream_frames(index, group);
         let total = index.groups.iter().find(|other| other.group == group).map(|group| group.frames.bytes);
         let runtime = tokio::runtime::Handle::current();
@@ -110,7 +110,7 @@ impl UnpackedGroup {
     }
 
     /// Starts a recursive listing of the current objects below `prefix`.
-    pub fn list(&self, bucket: BucketId, prefix: &str) -> BackupListing<'_> {
+    pub fn start_listing(&self, bucket: BucketId, prefix: &str) -> BackupListing<'_> {
         let prefix = prefix.to_owned();
         let next = Some((ListFrom::Start, None));
         BackupListing { group: self, bucket, prefix, delimiter: None, has_versions: false, next }

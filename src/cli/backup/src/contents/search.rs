@@ -86,7 +86,7 @@ impl LossSearch<'_> {
     }
 
     async fn search_versions(&mut self) -> Result<()> {
-        let mut listing = self.group.list(self.bucket.id, "").with_versions(true);
+        let mut listing = self.group.start_listing(self.bucket.id, "").with_versions(true);
         while let Some(page) = listing.next_page().await? {
             for entry in page {
                 let VersionEntry::Version { key, record, is_latest } = entry else { continue };

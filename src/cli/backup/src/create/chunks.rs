@@ -49,7 +49,7 @@ pub(super) async fn copy_missing(
     let pending = needed.compare_with(&mut inventory)?.filter(|chunk| chunk.as_ref().map_or(true, is_pending));
     let mut results = stream::iter(pending)
         .map(|chunk| async move {
-            let chunk = repository.check_chunk(chunk, depth).await?;
+            let chunk = repository.read_chunk_if_deep_check(chunk, depth).await?;
             let is_stored = chunk.fault.is_none() || copy_chunk(session, repository, &chunk).await?;
             anyhow::Ok((chunk, is_stored))
         })

@@ -4,7 +4,7 @@
 //! for a new one. If it has only backups from before that level, any new repository needs `--init`.
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::endpoint::{AdminEndpoint, parse_url};
+use cairn_cli_common::endpoint::{AdminEndpoint, parse_http_url};
 use cairn_cli_common::{alias, errln};
 use cairn_gateway_admin_types::routes;
 
@@ -24,23 +24,23 @@ pub(crate) struct DestinationRepository {
 }
 
 impl DestinationRepository {
-    pub async fn open(arguments: &CreateBackupArgs) -> Result<Self> {
+    pub async fn open_or_create(arguments: &CreateBackupArgs) -> Result<Self> {
         let CreateBackupArgs { options, endpoint, .. } = arguments;
         let location = arguments.location.as_deref().context("DEST is required")?;
         let place = RepositoryAddress::parse(location, options.s3_endpoint.as_deref())?;
         let store = match place {
             RepositoryAddress::Directory(_) => None,
             RepositoryAddress::Bucket(_) => options.s3_endpoint.clone(),
-            RepositoryAddress::Alias(name, _) => Some(alias::find(name)?.url),
+            RepositoryAddress::Alias(name, _) => Some(alias::load_by_name(name)?.url),
         };
         // A gateway of an earlier release does not report its cluster's id.
         if let Some(store) = store {
             ensure!(
-                parse_url(&store)? != parse_url(&endpoint.url)?,
+                parse_http_url(&store)? != parse_http_url(&endpoint.url)?,
                 "the store of {location} and the cluster's endpoint are the same: a cluster cannot hold its own backup"
             );
         }
-        let location = RepositoryLocation::examine(place, options).await?;
+        let location = RepositoryLocation::read_key_and_header(place, options).await?;
         ensure_other_cluster(&location, endpoint).await?;
         let address = location.address()?;
         let is_new = !location.has_repository();
@@ -56,7 +56,7 @@ impl DestinationRepository {
 }
 
 async fn ensure_other_cluster(location: &RepositoryLocation<'_>, endpoint: &AdminEndpoint) -> Result<()> {
-    let Some(cluster) = location.hosting_cluster().await? else { return Ok(()) };
+    let Some(cluster) = location.fetch_hosting_cluster_id().await? else { return Ok(()) };
     let status = retry_transient(first_request_status, || endpoint.call(routes::status()))
         .await
         .context("cannot start a backup")?;

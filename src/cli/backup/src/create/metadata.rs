@@ -65,7 +65,7 @@ pub(super) async fn copy_all_groups(
     };
     let store = stream::poll_fn(|context| queue.poll_recv(context))
         .map(anyhow::Ok)
-        .try_for_each_concurrent(workers, |part| repository.write_part(part));
+        .try_for_each_concurrent(workers, |part| repository.write_part_unless_stored(part));
     Ok(tokio::try_join!(export, store)?.0)
 }
 
@@ -79,14 +79,14 @@ impl MetadataExporter<'_> {
         let mut frames = BackupFrameWriter::new(self.repository, self.backup, group, is_shared);
         for number in 0.. {
             let Some(frame) = self.session.fetch_frame(export, number).await? else { break };
-            for entry in scanner.push(&frame).with_context(error_context)? {
+            for entry in scanner.verify_frame_and_list_chunks(&frame).with_context(error_context)? {
                 referenced.push(&[&entry.hash, &entry.len.to_be_bytes()])?;
             }
             self.keys.lock().add_frame(&frame).with_context(error_context)?;
-            self.enqueue_parts(frames.push(&frame)?).await?;
+            self.enqueue_parts(frames.push_and_take_parts(&frame)?).await?;
             self.progress.add_bytes(frame.len() as u64);
         }
-        scanner.finish().with_context(error_context)?;
+        scanner.require_last_frame_seen().with_context(error_context)?;
         let (last, frames) = frames.finish()?;
         self.enqueue_parts(last).await?;
 
@@ -94,7 +94,7 @@ impl MetadataExporter<'_> {
         for item in referenced.iter_sorted()? {
             let item = item?;
             self.needed.lock().add(self.repository, &decode_chunk_entry(&item)?, group.0)?;
-            self.enqueue_parts(chunks.push(&item)?).await?;
+            self.enqueue_parts(chunks.push_and_take_full_part(&item)?).await?;
         }
         let (last, chunks) = chunks.finish();
         self.enqueue_parts(last).await?;

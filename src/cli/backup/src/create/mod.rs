@@ -56,13 +56,13 @@ pub(crate) async fn create_backup(
             .await
             .context(INTERRUPTED_MESSAGE)
             .and_then(|result| result);
-        session.end(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
+        session.end_session(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
         let error = match result {
             Err(error) if needs_new_session(&error) => error,
             result => return result,
         };
         if attempt == MAX_METADATA_ATTEMPTS {
-            let advice = format!("see `cairn status{}`", arguments.endpoint.command_flags());
+            let advice = format!("see `cairn status{}`", arguments.endpoint.flags_for_suggested_command());
             return Err(error.context(format!("copying the metadata failed {MAX_METADATA_ATTEMPTS} times; {advice}")));
         }
         attempt += 1;

@@ -125,7 +125,7 @@ impl BackupSessionClient {
     }
 
     /// Ends the session, and records the backup and its destination if it was stored. Otherwise the session would lapse.
-    pub async fn end(self, stored_index: Option<&BackupIndex>, destination: &str) {
+    pub async fn end_session(self, stored_index: Option<&BackupIndex>, destination: &str) {
         let call = routes::end_backup(&self.description.id);
         let Some(index) = stored_index else {
             // The failure that ended the backup is the one to report.

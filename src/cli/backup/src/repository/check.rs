@@ -54,7 +54,7 @@ impl BackupCheckReport {
         bail!("backup {} is incomplete: {} missing, {} damaged{lines}", self.name, self.missing, self.damaged)
     }
 
-    pub(crate) fn add_fault(&mut self, fault: RepositoryFault) {
+    pub(crate) fn count_and_list_fault(&mut self, fault: RepositoryFault) {
         match fault {
             RepositoryFault::Missing(_) => self.missing += 1,
             RepositoryFault::Damaged(_) => self.damaged += 1,
@@ -74,7 +74,7 @@ impl BackupCheckReport {
             match item {
                 Ok(item) => on_item(item)?,
                 Err(error) => {
-                    self.add_fault(error.downcast()?);
+                    self.count_and_list_fault(error.downcast()?);
                     self.lacks_metadata = true;
                     break;
                 }
@@ -167,7 +167,7 @@ impl Repository {
         let total = relevant.map(|chunk| Ok(u64::from(chunk?.entry.len))).sum::<Result<_>>()?;
         let progress = ByteProgress::new("Checking chunks", Some(total));
         let mut chunks = stream::iter(needed.compare_with(&mut inventory)?.filter(is_relevant))
-            .map(|chunk| self.check_chunk(chunk, depth))
+            .map(|chunk| self.read_chunk_if_deep_check(chunk, depth))
             .buffer_unordered(PARALLEL_REQUESTS)
             .boxed();
         while let Some(NeededChunk { entry, owners, fault }) = chunks.try_next().await? {
@@ -175,7 +175,7 @@ impl Repository {
             let Some(fault) = fault else { continue };
             for owner in owners {
                 if let Some(report) = reports.get_mut(owner as usize) {
-                    report.add_fault(fault.clone());
+                    report.count_and_list_fault(fault.clone());
                 }
             }
         }
@@ -183,7 +183,11 @@ impl Repository {
     }
 
     /// With [`CheckDepth::Data`], reads a chunk that appears to be present, and records its fault if it has one.
-    pub(crate) async fn check_chunk(&self, chunk: Result<NeededChunk>, depth: CheckDepth) -> Result<NeededChunk> {
+    pub(crate) async fn read_chunk_if_deep_check(
+        &self,
+        chunk: Result<NeededChunk>,
+        depth: CheckDepth,
+    ) -> Result<NeededChunk> {
         let mut chunk = chunk?;
         if depth == CheckDepth::Data
             && chunk.fault.is_none()

@@ -65,7 +65,7 @@ fn next_needed(needed: &mut MergedRecords<'_, 72>, stored: &mut MergedRecords<'_
     while let Some(next) = needed.take_if(|next| next.starts_with(&name))? {
         owners.push(decode_needed_record(&next)?.2);
     }
-    let fault = match stored.advance_to(&name)?.map(|record| decode_stored_record(&record)).transpose()? {
+    let fault = match stored.skip_to_and_take(&name)?.map(|record| decode_stored_record(&record)).transpose()? {
         Some((_, size)) if is_valid_stored_len(&entry, size.saturating_sub(ENCRYPTION_OVERHEAD as u64)) => None,
         Some(_) => Some(RepositoryFault::Damaged(layout::chunk_path(&name))),
         None => Some(RepositoryFault::Missing(layout::chunk_path(&name))),
@@ -93,7 +93,7 @@ impl RepositoryInventory {
         let mut used = used.iter_sorted()?;
         let mut if_unused = move |record: Result<[u8; 40]>| {
             let (name, size) = decode_stored_record(&record?)?;
-            anyhow::Ok(used.advance_to(&name)?.is_none().then_some((name, size)))
+            anyhow::Ok(used.skip_to_and_take(&name)?.is_none().then_some((name, size)))
         };
         Ok(stored.filter_map(move |record| if_unused(record).transpose()))
     }
@@ -116,7 +116,7 @@ impl Repository {
     }
 
     /// Like [`Self::read_chunk`], but returns `None` if the repository lacks the chunk.
-    pub async fn find_chunk(&self, hash: &[u8; 32]) -> Result<Option<Bytes>> {
+    pub async fn read_chunk_if_present(&self, hash: &[u8; 32]) -> Result<Option<Bytes>> {
         match self.read_chunk(hash).await {
             Err(error) if matches!(error.downcast_ref(), Some(RepositoryFault::Missing(_))) => Ok(None),
             result => result.map(Some),

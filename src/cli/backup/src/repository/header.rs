@@ -33,7 +33,7 @@ impl RepositoryHeader {
     pub async fn read(medium: &RepositoryMedium) -> Result<Option<Self>> {
         let mut failure = None;
         for name in HEADER_NAMES {
-            match medium.get(name, MAX_HEADER_LEN).await?.as_deref().map(Self::decode) {
+            match medium.read_up_to(name, MAX_HEADER_LEN).await?.as_deref().map(Self::decode) {
                 Some(Ok(header)) => return Ok(Some(header)),
                 Some(Err(error)) => failure = failure.or(Some(error.context(format!("cannot use {medium}/{name}")))),
                 None => {}
@@ -64,15 +64,15 @@ impl RepositoryHeader {
     }
 
     /// Derives the repository's keys; `None` if `secret` is not its key.
-    pub fn derive_keys(&self, secret: &RepositorySecret) -> Result<Option<RepositoryKeys>> {
+    pub fn derive_keys_if_valid(&self, secret: &RepositorySecret) -> Result<Option<RepositoryKeys>> {
         Ok(Some(RepositoryKeys::derive(secret, &self.salt)?).filter(|keys| keys.key_check == self.key_check))
     }
 
     /// Returns the names of the copies that are missing or damaged.
-    pub async fn faulty_copies(&self, medium: &RepositoryMedium) -> Result<Vec<&'static str>> {
+    pub async fn find_faulty_copies(&self, medium: &RepositoryMedium) -> Result<Vec<&'static str>> {
         let mut faulty = Vec::new();
         for name in HEADER_NAMES {
-            match medium.get(name, MAX_HEADER_LEN).await?.and_then(|bytes| Self::decode(&bytes).ok()) {
+            match medium.read_up_to(name, MAX_HEADER_LEN).await?.and_then(|bytes| Self::decode(&bytes).ok()) {
                 Some(stored_header) => ensure!(stored_header == *self, "{medium}/{name} belongs to another repository"),
                 None => faulty.push(name),
             }
@@ -82,7 +82,7 @@ impl RepositoryHeader {
 
     /// Writes the copies that are missing or damaged. Fails if both are, because the destination was then emptied.
     pub async fn repair_copies(&self, medium: &RepositoryMedium) -> Result<()> {
-        let faulty = self.faulty_copies(medium).await?;
+        let faulty = self.find_faulty_copies(medium).await?;
         ensure!(faulty.len() < HEADER_NAMES.len(), "{medium} was emptied or unmounted while the backup ran");
         for name in faulty {
             medium.put(name, self.encode()?).await?;

@@ -43,7 +43,7 @@ impl Repository {
     pub async fn hold_backup(&self, backup: &str, cluster: &str) -> Result<bool> {
         let hold = RestoreHold::parse(&format!("{HOLD_PREFIX}{backup}.{cluster}"))
             .context("the cluster reports an invalid id")?;
-        match self.medium.touch(&hold.object_name()).await {
+        match self.medium.create_empty_or_touch(&hold.object_name()).await {
             Ok(()) => self.medium.sync_dir(LOCKS_DIR).await.map(|()| true),
             // The operator may have created it with other credentials. These may not even list the locks.
             Err(error) if is_unwritable(&error) => Ok(self.list_holds().await.is_ok_and(|holds| holds.contains(&hold))),

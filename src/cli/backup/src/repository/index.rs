@@ -43,7 +43,7 @@ pub struct BackupIndex {
     /// Of `chunks`, those that the cluster had lost. The backup is partial if there are any. Its chunk lists include them.
     #[serde(default)]
     pub lost_chunks: u64,
-    /// `None` if the release that wrote the backup did not record them; see [`Repository::needed_keys`].
+    /// `None` if the release that wrote the backup did not record them; see [`Repository::load_needed_keys`].
     #[serde(default)]
     pub(crate) keys: Option<NeededKeys>,
     pub(crate) portable_key: PortableKeyBytes,

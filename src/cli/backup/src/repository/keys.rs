@@ -32,7 +32,7 @@ pub(super) struct RepositorySecret(Zeroizing<String>);
 
 impl RepositorySecret {
     pub fn read(path: &Path) -> Result<Self> {
-        let text = secret_file::open(path)?.decode_text()?;
+        let text = secret_file::read_raw(path)?.decode_text()?;
         Self::parse(&text).with_context(|| format!("{} is not a backup key", path.display()))
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct RepositoryLocation<'a> {
 impl<'a> RepositoryLocation<'a> {
     /// Reads the key file, and the repository's header if there is one. A place that is likely a mistake is accepted
     /// only if it already holds a repository.
-    pub async fn examine(place: RepositoryAddress<'_>, options: &'a RepositoryOptions) -> Result<Self> {
+    pub async fn read_key_and_header(place: RepositoryAddress<'_>, options: &'a RepositoryOptions) -> Result<Self> {
         let key_file = options.key_file.as_deref().context("`--key-file` is required")?;
         let secret = RepositorySecret::read(key_file)?;
         let medium = RepositoryMedium::new(place, options)?;
@@ -46,15 +46,15 @@ impl<'a> RepositoryLocation<'a> {
     }
 
     /// Returns the id of the Cairn cluster that the location is in, if it is in one.
-    pub async fn hosting_cluster(&self) -> Result<Option<String>> {
-        self.medium.hosting_cluster().await
+    pub async fn fetch_hosting_cluster_id(&self) -> Result<Option<String>> {
+        self.medium.fetch_hosting_cluster_id().await
     }
 
     pub fn open(self) -> Result<Repository> {
         let Self { medium, header, secret, key_file } = self;
         let header = header.with_context(|| format!("{medium} holds no backups: it has no {}", HEADER_NAMES[0]))?;
         let wrong_key = || format!("wrong key: the backups in {medium} were not made with {}", key_file.display());
-        let keys = Arc::new(header.derive_keys(&secret)?.with_context(wrong_key)?);
+        let keys = Arc::new(header.derive_keys_if_valid(&secret)?.with_context(wrong_key)?);
         Ok(Repository { medium, header, keys, faulty_blocks: Arc::default() })
     }
 

@@ -100,7 +100,7 @@ impl Repository {
             name,
             refreshed_at: Mutex::new(Some(read_both_clocks())),
         });
-        match self.medium.touch(&held.object_name()).await {
+        match self.medium.create_empty_or_touch(&held.object_name()).await {
             Ok(()) => {}
             Err(error) if matches!(purpose, LockPurpose::Verify | LockPurpose::Restore) && is_unwritable(&error) => {
                 errln!("warning: {self} is not writable, so it is read without a lock; do not prune it meanwhile");
@@ -216,7 +216,7 @@ impl HeldLock {
             *self.refreshed_at.lock() = None;
         }
         self.ensure_not_lost()?;
-        self.medium.touch(&self.object_name()).await?;
+        self.medium.create_empty_or_touch(&self.object_name()).await?;
         // A write that took too long may have come after the lock expired.
         self.ensure_not_lost()?;
         if let Some(refreshed_at) = self.refreshed_at.lock().as_mut() {

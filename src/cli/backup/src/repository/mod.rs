@@ -105,19 +105,22 @@ impl Repository {
     /// # Errors
     /// The key file is unusable or belongs to another repository, or `location` holds no repository.
     pub async fn open(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        RepositoryLocation::examine(RepositoryAddress::parse(location, options.s3_endpoint.as_deref())?, options)
-            .await?
-            .open()
+        RepositoryLocation::read_key_and_header(
+            RepositoryAddress::parse(location, options.s3_endpoint.as_deref())?,
+            options,
+        )
+        .await?
+        .open()
     }
 
     /// Returns the copies of the header that are missing or damaged. The next backup replaces them.
-    pub(crate) async fn faulty_headers(&self) -> Result<Vec<&'static str>> {
-        self.header.faulty_copies(&self.medium).await
+    pub(crate) async fn find_faulty_headers(&self) -> Result<Vec<&'static str>> {
+        self.header.find_faulty_copies(&self.medium).await
     }
 
     /// Reads and decrypts an object. Fails with a [`RepositoryFault`] if it is missing or damaged.
     async fn read_decrypted(&self, name: String) -> Result<Vec<u8>> {
-        let Some(ciphertext) = self.medium.get(&name, MAX_OBJECT_LEN).await? else {
+        let Some(ciphertext) = self.medium.read_up_to(&name, MAX_OBJECT_LEN).await? else {
             return Err(RepositoryFault::Missing(name).into());
         };
         let keys = self.keys.clone();

@@ -62,7 +62,7 @@ impl Repository {
     ///
     /// # Errors
     /// The metadata cannot be read.
-    pub async fn needed_keys(&self, index: &BackupIndex) -> Result<NeededKeys> {
+    pub async fn load_needed_keys(&self, index: &BackupIndex) -> Result<NeededKeys> {
         if let Some(keys) = &index.keys {
             return Ok(keys.clone());
         }

@@ -58,7 +58,7 @@ async fn a_chunk_is_stored_only_if_it_matches_its_entry() {
     let mut entry = chunk_entry_for(&chunk);
     entry.len = 127;
     assert!(repository.write_chunk(&entry, chunk.clone().into()).await.is_err());
-    assert_eq!(repository.find_chunk(&entry.hash).await.unwrap(), None);
+    assert_eq!(repository.read_chunk_if_present(&entry.hash).await.unwrap(), None);
     // The length before server-side encryption.
     entry.len = 100;
     repository.write_chunk(&entry, chunk.clone().into()).await.unwrap();
@@ -86,9 +86,9 @@ async fn a_sweep_leaves_exactly_what_the_kept_backups_need() {
         let to_keep: Vec<_> = model.iter().map(|(index, _)| index.clone()).collect();
 
         let before = fixture.list_files(".");
-        let planned = repository.delete_unneeded(&to_keep, &to_delete, None).await.unwrap();
+        let planned = repository.prune_or_dry_run(&to_keep, &to_delete, None).await.unwrap();
         assert_eq!(fixture.list_files("."), before);
-        assert_eq!(repository.delete_unneeded(&to_keep, &to_delete, Some(&lock)).await.unwrap(), planned);
+        assert_eq!(repository.prune_or_dry_run(&to_keep, &to_delete, Some(&lock)).await.unwrap(), planned);
 
         let needed: BTreeSet<_> = model.iter().flat_map(|(_, chunks)| chunks).collect();
         assert_eq!(fixture.list_files(CHUNKS_DIR).len(), needed.len());
@@ -113,7 +113,7 @@ async fn nothing_is_deleted_while_a_kept_backups_chunk_list_is_unreadable() {
     let to_delete = fixture.back_up(2, &[], &[vec![2]]).await.name;
     let lock = fixture.repository.lock(LockPurpose::Prune).await.unwrap();
     let before = fixture.list_files(".");
-    let refusal = fixture.repository.delete_unneeded(&[to_keep], &[to_delete], Some(&lock)).await.unwrap_err();
+    let refusal = fixture.repository.prune_or_dry_run(&[to_keep], &[to_delete], Some(&lock)).await.unwrap_err();
     assert!(refusal.to_string().contains("--backup 1970"), "{refusal}");
     assert_eq!(fixture.list_files("."), before);
 }

@@ -75,7 +75,7 @@ impl SeriesWriter {
     }
 
     /// Adds an item, and returns a part if that fills one.
-    pub fn push(&mut self, item: &[u8]) -> Result<Option<SeriesPart>> {
+    pub fn push_and_take_full_part(&mut self, item: &[u8]) -> Result<Option<SeriesPart>> {
         let len = u32::try_from(item.len()).ok().filter(|_| item.len() <= MAX_OBJECT_LEN / 2);
         self.pending.extend_from_slice(&len.context("a metadata frame is too large")?.to_be_bytes());
         self.pending.extend_from_slice(item);
@@ -136,7 +136,10 @@ impl Repository {
         run_blocking(move || decode_part(bytes).ok_or_else(|| RepositoryFault::Damaged(name).into())).await
     }
 
-    pub(crate) async fn write_part(&self, SeriesPart { name, items, is_shared }: SeriesPart) -> Result<()> {
+    pub(crate) async fn write_part_unless_stored(
+        &self,
+        SeriesPart { name, items, is_shared }: SeriesPart,
+    ) -> Result<()> {
         if is_shared {
             // Reading it back keeps a new backup from depending on a block that has rotted.
             match self.read_decrypted(name.clone()).await {

@@ -108,9 +108,9 @@ impl<'a> BackupFrameWriter<'a> {
     }
 
     /// Adds a frame, and returns the parts to store.
-    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<SeriesPart>> {
+    pub fn push_and_take_parts(&mut self, frame: &[u8]) -> Result<Vec<SeriesPart>> {
         if !self.is_shared {
-            return Ok(self.series.push(frame)?.into_iter().collect());
+            return Ok(self.series.push_and_take_full_part(frame)?.into_iter().collect());
         }
         self.frames += 1;
         self.bytes += frame.len() as u64;
@@ -149,7 +149,7 @@ impl<'a> BackupFrameWriter<'a> {
             parity_set.parity = *blake3::hash(&parity).as_bytes();
             parts.push(SeriesPart::for_shared_block(self.repository.block_name(&parity_set.parity), parity));
         }
-        parts.extend(self.series.push(&parity_set.encode()?)?);
+        parts.extend(self.series.push_and_take_full_part(&parity_set.encode()?)?);
         Ok(parts)
     }
 }
@@ -172,7 +172,7 @@ impl Repository {
     }
 
     /// Returns the names of the blocks that `backups` use; `None` if one of their lists is missing or damaged.
-    pub(super) async fn used_blocks(&self, backups: &[BackupIndex]) -> Result<Option<ExternalSorter<32>>> {
+    pub(super) async fn collect_used_blocks(&self, backups: &[BackupIndex]) -> Result<Option<ExternalSorter<32>>> {
         let mut used = ExternalSorter::default();
         for index in backups {
             for group in index.groups.iter().filter(|group| group.frames.shared) {

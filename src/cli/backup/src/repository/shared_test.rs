@@ -27,10 +27,10 @@ async fn back_up(fixture: &RepositoryFixture, frames: &[Vec<u8>]) -> BackupIndex
     let repository = &fixture.repository;
     let mut index = fixture.back_up(time_ms, &[], &[]).await;
     let mut writer = BackupFrameWriter::new(repository, &index.name, GROUP, true);
-    let parts: Vec<_> = frames.iter().flat_map(|frame| writer.push(frame).unwrap()).collect();
+    let parts: Vec<_> = frames.iter().flat_map(|frame| writer.push_and_take_parts(frame).unwrap()).collect();
     let (last, series) = writer.finish().unwrap();
     for part in parts.into_iter().chain(last) {
-        repository.write_part(part).await.unwrap();
+        repository.write_part_unless_stored(part).await.unwrap();
     }
     index.groups[0].frames = series;
     repository.write_index(&index).await.unwrap();
@@ -53,13 +53,13 @@ async fn an_inserted_frame_adds_its_block_and_parity_and_a_sweep_removes_exactly
     assert!(read_frames(&fixture, &second).await.unwrap() == longer);
 
     let lock = fixture.repository.lock(LockPurpose::Prune).await.unwrap();
-    fixture.repository.delete_unneeded(std::slice::from_ref(&first), &[second.name], Some(&lock)).await.unwrap();
+    fixture.repository.prune_or_dry_run(std::slice::from_ref(&first), &[second.name], Some(&lock)).await.unwrap();
     assert_eq!(fixture.list_files(BLOCKS_DIR), before);
     assert!(read_frames(&fixture, &first).await.unwrap() == original);
 
     // Without the list, no block is known to be unused.
     fs::remove_file(fixture.path(&fixture.list_files(METADATA_DIR)[0])).unwrap();
-    fixture.repository.delete_unneeded(&[first], &[], Some(&lock)).await.unwrap();
+    fixture.repository.prune_or_dry_run(&[first], &[], Some(&lock)).await.unwrap();
     assert_eq!(fixture.list_files(BLOCKS_DIR), before);
 }
 

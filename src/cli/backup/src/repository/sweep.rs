@@ -29,7 +29,7 @@ impl Repository {
     /// backups. `lock` is the lock of a prune; without it, nothing is deleted.
     ///
     /// The indexes go first, so that a crash leaves no backup that lacks its data.
-    pub(crate) async fn delete_unneeded(
+    pub(crate) async fn prune_or_dry_run(
         &self,
         to_keep: &[BackupIndex],
         to_delete: &[String],
@@ -46,26 +46,30 @@ impl Repository {
                 }
             }
         }
-        let used_blocks = self.used_blocks(to_keep).await?;
+        let used_blocks = self.collect_used_blocks(to_keep).await?;
         let mut inventory = self.list_stored_chunks().await?;
         let progress = ByteProgress::new("Pruning", None);
         if let Some(lock) = lock {
             lock.verify_and_extend().await?;
-            self.delete_objects(to_delete.iter().map(|name| Ok((layout::index_path(name), 0))), Some(lock), &progress)
-                .await?;
+            self.tally_and_delete_if_locked(
+                to_delete.iter().map(|name| Ok((layout::index_path(name), 0))),
+                Some(lock),
+                &progress,
+            )
+            .await?;
             self.medium.sync_dir(BACKUPS_DIR).await?;
         }
 
         let unused = inventory
             .unused_objects(&mut used)?
             .map(|chunk| chunk.map(|(name, size)| (layout::chunk_path(&name), size)));
-        let (chunks, mut bytes) = self.delete_objects(unused, lock, &progress).await?;
+        let (chunks, mut bytes) = self.tally_and_delete_if_locked(unused, lock, &progress).await?;
         if let Some(mut used) = used_blocks {
             let mut blocks = self.list_hashed_objects(BLOCKS_DIR).await?;
             let unused = blocks
                 .unused_objects(&mut used)?
                 .map(|block| block.map(|(name, size)| (layout::hashed_path(BLOCKS_DIR, &name), size)));
-            bytes = bytes.saturating_add(self.delete_objects(unused, lock, &progress).await?.1);
+            bytes = bytes.saturating_add(self.tally_and_delete_if_locked(unused, lock, &progress).await?.1);
         }
 
         let mut backups: Vec<_> = self.medium.list(METADATA_DIR).map_ok(|entry| entry.name).try_collect().await?;
@@ -75,7 +79,7 @@ impl Repository {
             let files = entries.into_iter().filter(|entry| !entry.is_directory);
             let files = files.filter(|entry| directory != TEMP_DIR || super::medium::is_temporary(&entry.name));
             let files = files.map(|entry| Ok((format!("{directory}/{}", entry.name), entry.size)));
-            bytes = bytes.saturating_add(self.delete_objects(files, lock, &progress).await?.1);
+            bytes = bytes.saturating_add(self.tally_and_delete_if_locked(files, lock, &progress).await?.1);
             if lock.is_some() {
                 self.medium.remove_if_empty(&directory);
             }
@@ -84,7 +88,7 @@ impl Repository {
     }
 
     /// Deletes objects, given by name and size, if there is a lock. Returns their number and total size.
-    async fn delete_objects(
+    async fn tally_and_delete_if_locked(
         &self,
         objects: impl Iterator<Item = Result<(String, u64)>>,
         lock: Option<&RepositoryLock>,

@@ -41,7 +41,7 @@ impl RepositoryFixture {
         let options =
             RepositoryOptions { key_file: Some(key_file), s3_endpoint: None, s3_region: String::new(), s3_ca: None };
         let place = crate::place::RepositoryAddress::Directory(root.to_str().unwrap());
-        let repository = RepositoryLocation::examine(place, &options).await?.open_or_create().await?;
+        let repository = RepositoryLocation::read_key_and_header(place, &options).await?.open_or_create().await?;
         Ok(Self { directory, repository })
     }
 
@@ -98,10 +98,10 @@ impl RepositoryFixture {
 
     async fn write_series(&self, backup: &str, content: SeriesKind, items: &[Vec<u8>]) -> SeriesDescriptor {
         let mut writer = SeriesWriter::new(backup, GroupId(1), content);
-        let full: Vec<_> = items.iter().filter_map(|item| writer.push(item).unwrap()).collect();
+        let full: Vec<_> = items.iter().filter_map(|item| writer.push_and_take_full_part(item).unwrap()).collect();
         let (last, series) = writer.finish();
         for part in full.into_iter().chain(last) {
-            self.repository.write_part(part).await.unwrap();
+            self.repository.write_part_unless_stored(part).await.unwrap();
         }
         series
     }

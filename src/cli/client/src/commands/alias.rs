@@ -7,7 +7,7 @@ use cairn_cli_client_arguments as arguments;
 use cairn_storage_base::text_file;
 use serde_json::json;
 
-use crate::alias::{EndpointAlias, edit_aliases, load};
+use crate::alias::{EndpointAlias, edit_aliases, load_all};
 use crate::error::NotFoundError;
 use crate::output::ClientOutput;
 use crate::s3;
@@ -33,10 +33,10 @@ pub fn run(out: &ClientOutput, command: arguments::AliasCommand) -> Result<()> {
                 aliases.insert(name.clone(), alias);
                 Ok(())
             })?;
-            out.write_bytes(format!("Saved. Try it with: cairn ls {name}\n").as_bytes());
+            out.write_to_stdout(format!("Saved. Try it with: cairn ls {name}\n").as_bytes());
         }
         arguments::AliasCommand::List { .. } => {
-            for (name, EndpointAlias { url, access_key, region, profile, .. }) in load()? {
+            for (name, EndpointAlias { url, access_key, region, profile, .. }) in load_all()? {
                 out.print_result(
                     &format!("{name:<15} {url:<35} {}", access_key.as_deref().or(profile.as_deref()).unwrap_or("-")),
                     &json!({ "name": name, "url": url, "access_key": access_key, "region": region, "profile": profile }),

@@ -2,14 +2,14 @@
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_client_arguments::{MbArgs, RbArgs};
-use cairn_cli_common::confirm::{confirm_async, format_count};
+use cairn_cli_common::confirm::{format_count, require_typed_yes_async};
 use cairn_gateway_admin_types::routes;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
 use super::preview::{EntrySpool, RemovalPreview};
 use super::recovery::{NextServerSecond, RemovalAttempt, RemovalProtection, history_window};
-use super::remove::{RemovalGuard, remove_entries};
+use super::remove::{RemovalGuard, remove_and_report_entries};
 use crate::entry::{ListedEntry, ListedEntryKind};
 use crate::error::{StoreUnreachable, has_error_code, mentions_snapshots};
 use crate::listing::{EntryStream, SelectionQuery, list_folder};
@@ -45,11 +45,11 @@ pub async fn run_mb(session: &ClientSession, args: MbArgs) -> Result<()> {
     }
     let fields = json!({ "target": args.bucket });
     if !existed {
-        session.out.print_change("make_bucket", &args.bucket, fields);
+        session.out.print_change_unless_quiet("make_bucket", &args.bucket, fields);
     } else if args.with_versioning && versioning.as_deref() != Some("Enabled") {
-        session.out.print_change("enable_versioning", &args.bucket, fields);
+        session.out.print_change_unless_quiet("enable_versioning", &args.bucket, fields);
     } else {
-        session.out.print_change("skip", &format!("{} exists", args.bucket), fields);
+        session.out.print_change_unless_quiet("skip", &format!("{} exists", args.bucket), fields);
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
     if session.needs_confirmation() && (args.force || (window.is_some() && !can_undelete)) {
         let mut preview = RemovalPreview::new()?;
         if args.force {
-            preview.add_entries(list_contents(session, &bucket, list_kind)).await?;
+            preview.add_entries(list_entries_and_uploads(session, &bucket, list_kind)).await?;
         }
         let (spool, totals) = preview.finish()?;
         let undo_note = match &window {
@@ -101,10 +101,10 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
                 format!("The bucket and its current objects can be undeleted for {window}.")
             }
             Some(window) => format!("Its history of {window} may be discarded too."),
-            None if history.is_some() => RemovalProtection::None.describe().to_owned(),
-            None => RemovalProtection::Unknown.describe().to_owned(),
+            None if history.is_some() => RemovalProtection::None.undo_advice().to_owned(),
+            None => RemovalProtection::Unknown.undo_advice().to_owned(),
         };
-        confirm_async(format!("This removes the bucket {name} with {totals}. {undo_note}")).await?;
+        require_typed_yes_async(format!("This removes the bucket {name} with {totals}. {undo_note}")).await?;
         confirmed_spool = Some(spool);
     }
     let dry_run = session.options.dry_run;
@@ -119,27 +119,27 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
             let next_second =
                 NextServerSecond::from_overview(&history).context("the server reported an invalid time")?;
             next_second.wait().await;
-            attempt = RemovalAttempt::begin(&bucket, next_second.time);
+            attempt = RemovalAttempt::open_locked_record(&bucket, next_second.time);
             let oldest = history.oldest.and_then(|time| humantime::parse_rfc3339(&time).ok());
             first_attempt_at = attempt
                 .as_ref()
                 .map(|first| first.started_at)
                 .filter(|started_at| *started_at < next_second.time && Some(*started_at) >= oldest);
             // Notes are also printed after an error or a signal.
-            session.out.add_note(&format!("To undo: {}", rewind(first_attempt_at.unwrap_or(next_second.time))));
+            session.out.add_exit_note(&format!("To undo: {}", rewind(first_attempt_at.unwrap_or(next_second.time))));
         }
         let entries = confirmed_spool
             .as_ref()
-            .map_or_else(|| Ok(list_contents(session, &bucket, list_kind)), EntrySpool::stream_entries)?;
-        Box::pin(remove_entries(session, &bucket, entries, RemovalGuard::None, "remove")).await?;
+            .map_or_else(|| Ok(list_entries_and_uploads(session, &bucket, list_kind)), EntrySpool::stream_entries)?;
+        Box::pin(remove_and_report_entries(session, &bucket, entries, RemovalGuard::None, "remove")).await?;
         ensure!(!session.out.has_failed(), "{name} was not removed, because it could not be emptied");
         if !dry_run {
             bucket.delete_bucket().await.context(name.clone())?;
         }
         session.out.clear_notes();
-        attempt.into_iter().for_each(RemovalAttempt::finish);
+        attempt.into_iter().for_each(RemovalAttempt::delete_record);
     }
-    session.out.print_change("remove_bucket", name, json!({ "target": name }));
+    session.out.print_change_unless_quiet("remove_bucket", name, json!({ "target": name }));
     if let Some(window) = window.filter(|_| can_undelete) {
         let undelete = format!(
             "cairn bucket undelete {}{}{flags}",
@@ -149,7 +149,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
         // The server cannot tell that attempts belong together, if a pause or writes lie between them.
         let rewind_suffix =
             first_attempt_at.map(|started_at| format!(" && {} --missing-only", rewind(started_at))).unwrap_or_default();
-        session.out.add_note(&format!("To undo within {window}: {undelete}{rewind_suffix}"));
+        session.out.add_exit_note(&format!("To undo within {window}: {undelete}{rewind_suffix}"));
     }
     Ok(())
 }
@@ -175,7 +175,11 @@ async fn try_delete_bucket(bucket: &RemoteObject, force: bool) -> Result<bool> {
 }
 
 /// Lists a bucket's objects or versions, and then its incomplete uploads.
-fn list_contents<'a>(session: &'a ClientSession, bucket: &RemoteObject, list_kind: ListKind) -> EntryStream<'a> {
+fn list_entries_and_uploads<'a>(
+    session: &'a ClientSession,
+    bucket: &RemoteObject,
+    list_kind: ListKind,
+) -> EntryStream<'a> {
     let list_all = |list_kind| {
         list_folder(
             session,
@@ -197,11 +201,12 @@ async fn ensure_contents_removable(session: &ClientSession, bucket: &RemoteObjec
     let check = |entry: ListedEntry| async move {
         let version = entry.to_object_in(bucket);
         // A version that the caller cannot read, such as one with SSE-C, may still be removable.
-        let is_locked = has_lock && entry.kind == ListedEntryKind::Object && version.is_locked().await.unwrap_or(false);
+        let is_locked =
+            has_lock && entry.kind == ListedEntryKind::Object && version.fetch_is_locked().await.unwrap_or(false);
         ensure!(!is_locked, "Object Lock protects a version of {version}, so nothing was removed");
         Ok(())
     };
-    list_contents(session, bucket, list_kind).try_for_each_concurrent(session.parallelism(), check).await?;
+    list_entries_and_uploads(session, bucket, list_kind).try_for_each_concurrent(session.parallelism(), check).await?;
     ensure!(
         !session.names.saw_foreign_name(),
         "{bucket} has objects that this --names-key does not cover, so nothing was removed; omit it to remove them all"

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_client_arguments::{CatArgs, ClientWriteOptions, CpArgs};
-use cairn_cli_common::confirm::confirm_async;
+use cairn_cli_common::confirm::require_typed_yes_async;
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 
@@ -99,11 +99,11 @@ pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Resul
                 "skipping {source}: another source is copied to {target}"
             );
         }
-        session.out.progress().inc_length(job.entry.size);
+        session.out.get_or_show_progress_bar().inc_length(job.entry.size);
         Ok(job)
     });
     for_each_parallel(session, jobs.boxed_local(), &|job| {
-        async move { transfer.run_job(&job, is_move).await }.boxed_local()
+        async move { transfer.copy_or_move_entry(&job, is_move).await }.boxed_local()
     })
     .await?;
     let outcome = if is_move { "moved" } else { "copied" };
@@ -127,7 +127,7 @@ async fn confirm_move(
     if totals.is_empty() {
         return Ok(());
     }
-    confirm_async(format!("This moves {totals} to {target}.")).await
+    require_typed_yes_async(format!("This moves {totals} to {target}.")).await
 }
 
 /// Returns the copy jobs for one source.
@@ -141,7 +141,7 @@ async fn plan_copy_jobs<'a>(
     let EntrySelection { folder: from, shape, entries } = selection;
     let (to, new_name) = match target.split_parent() {
         (folder, name) if shape == SelectionShape::SingleObject && !into_folder => (folder, Some(name)),
-        _ => (target.as_folder(), None),
+        _ => (target.with_trailing_slash(), None),
     };
     let name_prefix = match source.split_parent().1 {
         name if shape == SelectionShape::Folder && !matches!(name.as_str(), "" | "." | "..") => name + "/",
@@ -195,11 +195,11 @@ async fn write_objects_to_stdout(
         };
         while let Some(entry) = entries.try_next().await? {
             let write_object = async {
-                let source = OpenedEntry::open(&selection.folder, &entry.name, entry.id.clone()).await?;
-                transfer.check_readable(&source)?;
+                let source = OpenedEntry::stat_file_or_object(&selection.folder, &entry.name, entry.id.clone()).await?;
+                transfer.reject_if_undecryptable(&source)?;
                 let mut body = transfer.stream_content(&source).await?;
                 while let Some(bytes) = body.try_next().await? {
-                    session.out.write_bytes(&bytes);
+                    session.out.write_to_stdout(&bytes);
                 }
                 anyhow::Ok(())
             };

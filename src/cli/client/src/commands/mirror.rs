@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use cairn_cli_client_arguments::MirrorArgs;
-use cairn_cli_common::confirm::{confirm_async, format_count, prompt_line};
+use cairn_cli_common::confirm::{format_count, prompt_line, require_typed_yes_async};
 use futures::{StreamExt, TryStreamExt, future};
 
 use super::preview::{EntrySpool, RemovalPreview};
@@ -51,7 +51,7 @@ async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &Mirror
     let mut preview = RemovalPreview::new()?;
     let mut new_count = 0_u64;
     let mut common_count = 0_u64;
-    let target_only = comparison.pair_entries(&args.sync.folders).await?.try_filter_map(|pair| {
+    let target_only = comparison.list_and_pair_entries(&args.sync.folders).await?.try_filter_map(|pair| {
         match pair {
             EntryPair::TargetOnly(entry) => {
                 return future::ok(comparison.is_absent_from_source(&entry.name).then_some(entry));
@@ -72,7 +72,7 @@ async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &Mirror
         let target = &comparison.target;
         let new_count = format_count(new_count, "object");
         let common_count = format_count(common_count, "object");
-        confirm_async(format!(
+        require_typed_yes_async(format!(
             "This removes {totals} from {target}, adds {new_count}, and overwrites up to {common_count}."
         ))
         .await?;
@@ -86,7 +86,7 @@ async fn confirm_removals(
     comparison: &FolderComparison<'_>,
     target_only: &EntrySpool,
 ) -> Result<Option<EntrySpool>> {
-    let mut offered_spool = BufWriter::new(EntrySpool::create_file()?);
+    let mut offered_spool = BufWriter::new(EntrySpool::create_temp_file()?);
     let mut entries = comparison.removable_entries(target_only)?;
     let mut count = 0;
     let mut prompt = String::new();
@@ -128,7 +128,7 @@ async fn mirror_continuously(
     ensure!(!args.interval.is_zero(), "--interval must be longer than 0s");
     let out = &session.out;
     out.hide_progress();
-    out.begin_pass();
+    out.reset_for_next_pass();
     let mut watcher = MirrorWatcher {
         session,
         comparison,
@@ -137,23 +137,23 @@ async fn mirror_continuously(
         absences: AbsenceTracker::default(),
         mounts: MountTracker::default(),
     };
-    match async { comparison.pair_entries(&args.sync.folders).await?.try_next().await }.await {
+    match async { comparison.list_and_pair_entries(&args.sync.folders).await?.try_next().await }.await {
         Err(error) if !is_transient(&error) => return Err(error),
         _ => {}
     }
     let mut was_failing = false;
     loop {
-        out.begin_pass();
+        out.reset_for_next_pass();
         watcher.mirrored.get_mut().begin_pass();
         watcher.absences.begin_pass();
-        session.names.begin_pass();
+        session.names.reset_foreign_name_flag();
         if let Err(error) = watcher.run_pass().await {
-            out.report_failure(&error);
+            out.print_error_and_set_status(&error);
         }
         if out.has_failed() {
             watcher.mirrored.get_mut().keep_previous_pass();
         }
-        session.close().await;
+        session.abort_uploads_and_warn().await;
         match (std::mem::replace(&mut was_failing, out.has_failed()), out.has_failed()) {
             (false, true) => out.warn(&format!("still watching; trying again every {}", args.interval)),
             (true, false) => out.warn("mirroring works again"),
@@ -184,10 +184,10 @@ impl MirrorWatcher<'_> {
         let comparison = self.comparison;
         let started_at = Instant::now();
         let delay = *self.args.remove_after;
-        let mut unmounted = self.unmounted_folders()?;
+        let mut unmounted = self.find_and_warn_unmounted()?;
         let target_only =
             comparison.copy_changed(&self.args.sync.folders, TargetOnlyPolicy::Remove, Some(&self.mirrored)).await?;
-        unmounted.extend(self.unmounted_folders()?);
+        unmounted.extend(self.find_and_warn_unmounted()?);
         let Some(target_only) = target_only else { return Ok(()) };
         let due = comparison.removable_entries(&target_only)?.try_filter(|entry| {
             let is_hidden = unmounted.iter().any(|folder| Path::new(&entry.name).starts_with(folder));
@@ -200,12 +200,12 @@ impl MirrorWatcher<'_> {
     ///
     /// # Errors
     /// The source as a whole is no longer mounted.
-    fn unmounted_folders(&mut self) -> Result<Vec<PathBuf>> {
+    fn find_and_warn_unmounted(&mut self) -> Result<Vec<PathBuf>> {
         let mut folders = Vec::new();
         if self.comparison.source.as_remote().is_some() {
             return Ok(folders);
         }
-        for (mount_point, folder) in self.mounts.find_unmounted(&self.comparison.source.local_path()) {
+        for (mount_point, folder) in self.mounts.refresh_and_find_unmounted(&self.comparison.source.local_path()) {
             let problem = format!("{} is no longer mounted", mount_point.display());
             if folder.as_os_str().is_empty() {
                 bail!("{problem}, so nothing is copied or removed; mount it, or restart the command");

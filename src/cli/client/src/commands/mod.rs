@@ -41,7 +41,7 @@ async fn for_each_parallel<'a, T>(
             match item {
                 // The receiver lives as long as this future does.
                 Ok(item) => drop(sender.send(item).await),
-                Err(error) => session.out.report_failure(&error),
+                Err(error) => session.out.print_error_and_set_status(&error),
             }
         }
         Ok(())
@@ -56,7 +56,7 @@ async fn for_each_parallel<'a, T>(
             {
                 return Err(error);
             }
-            session.out.report_failure(&error);
+            session.out.print_error_and_set_status(&error);
         }
         Ok(())
     };

@@ -16,7 +16,7 @@ use crate::output::format_size;
 pub struct EntrySpool(pub File);
 
 impl EntrySpool {
-    pub fn create_file() -> Result<File> {
+    pub fn create_temp_file() -> Result<File> {
         tempfile::tempfile().context("cannot create a temporary file; set TMPDIR")
     }
 
@@ -84,7 +84,7 @@ pub struct RemovalPreview {
 
 impl RemovalPreview {
     pub fn new() -> Result<Self> {
-        Ok(Self { file: BufWriter::new(EntrySpool::create_file()?), totals: EntryTotals::default() })
+        Ok(Self { file: BufWriter::new(EntrySpool::create_temp_file()?), totals: EntryTotals::default() })
     }
 
     /// Appends `entries`, and returns their number.

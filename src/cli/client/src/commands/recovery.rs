@@ -88,7 +88,7 @@ impl RemovalProtection {
         folder.store.call_history_api(probe).await.ok().map(|_| protection)
     }
 
-    pub fn describe(self) -> &'static str {
+    pub fn undo_advice(self) -> &'static str {
         match self {
             Self::Versioning(_) => "`cairn undo` can restore them from their versions.",
             Self::HistoryWindow(_) => "`cairn undo` can restore them within the history window.",
@@ -100,7 +100,7 @@ impl RemovalProtection {
 }
 
 /// Returns the `cairn undo` command for `path`, with the options that select the same store and keys.
-pub fn undo_command(session: &ClientSession, path: &RemoteObject) -> String {
+pub fn undo_command_line(session: &ClientSession, path: &RemoteObject) -> String {
     let options = &session.options;
     let file = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
     let flags = [
@@ -127,13 +127,13 @@ pub struct RemovalAttempt {
 
 impl RemovalAttempt {
     /// Returns `None` if the record cannot be written, or another process holds it.
-    pub fn begin(path: &RemoteObject, now: SystemTime) -> Option<Self> {
-        let directory = local::xdg_directory("XDG_STATE_HOME", ".local/state")?.join("removals");
+    pub fn open_locked_record(path: &RemoteObject, now: SystemTime) -> Option<Self> {
+        let directory = local::cairn_xdg_directory("XDG_STATE_HOME", ".local/state")?.join("removals");
         local::create_private_dir(&directory).ok()?;
         let name = json!([path.store.endpoint, path.bucket, path.stored_key().ok()?]).to_string();
         let file = directory.join(blake3::hash(name.as_bytes()).to_string());
         let mut record = local::open_locked(&file, durable::PRIVATE_MODE).ok()?;
-        let text = TextFile::open(&file, 64).and_then(|file| file.decode_text()).unwrap_or_default();
+        let text = TextFile::read_bounded(&file, 64).and_then(|file| file.decode_text()).unwrap_or_default();
         let recorded_start = text.strip_prefix("v1 ").and_then(|time| humantime::parse_rfc3339(time.trim_end()).ok());
         if let Some(started_at) = recorded_start
             .filter(|started_at| now.duration_since(*started_at).is_ok_and(|age| age < REMOVAL_RETRY_PERIOD))
@@ -144,7 +144,7 @@ impl RemovalAttempt {
         Some(Self { file, started_at: now })
     }
 
-    pub fn finish(self) {
+    pub fn delete_record(self) {
         // A record that stays behind only makes the next undo reach further back.
         let _ = fs::remove_file(self.file);
     }

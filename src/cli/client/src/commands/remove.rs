@@ -20,7 +20,7 @@ pub enum RemovalGuard {
 }
 
 /// Removes objects, versions or uploads, and reports each as `action` or as an error.
-pub async fn remove_entries(
+pub async fn remove_and_report_entries(
     session: &ClientSession,
     folder: &RemoteObject,
     entries: EntryStream<'_>,
@@ -30,10 +30,12 @@ pub async fn remove_entries(
     let report = |object: &RemoteObject, error: Option<Error>| {
         let text = object.version.as_ref().map_or(object.to_string(), |id| format!("{object} ({id})"));
         match error {
-            Some(error) => session.out.report_failure(&error.context(text)),
-            None => {
-                session.out.print_change(action, &text, json!({ "target": object.to_string(), "id": object.version }))
-            }
+            Some(error) => session.out.print_error_and_set_status(&error.context(text)),
+            None => session.out.print_change_unless_quiet(
+                action,
+                &text,
+                json!({ "target": object.to_string(), "id": object.version }),
+            ),
         }
     };
     let mut batches = entries.try_chunks(MAX_DELETE_BATCH).map_err(|error| error.1).fuse();

@@ -5,12 +5,12 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
 use cairn_cli_client_arguments::RmArgs;
-use cairn_cli_common::confirm::{confirm_async, format_count};
+use cairn_cli_common::confirm::{format_count, require_typed_yes_async};
 use futures::{StreamExt, TryStreamExt, future, stream};
 
 use super::preview::RemovalPreview;
-use super::recovery::{RemovalAttempt, RemovalProtection, undo_command};
-use super::remove::{RemovalGuard, remove_entries};
+use super::recovery::{RemovalAttempt, RemovalProtection, undo_command_line};
+use super::remove::{RemovalGuard, remove_and_report_entries};
 use crate::entry::ListedEntry;
 use crate::error::NotFoundError;
 use crate::filter::{NameFilter, PathGlob, is_within_bounds};
@@ -72,14 +72,14 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
         Box::pin(removal.check_and_remove(&objects)).await?;
     }
     if !session.out.has_failed() {
-        removal.attempts.into_iter().for_each(RemovalAttempt::finish);
+        removal.attempts.into_iter().for_each(RemovalAttempt::delete_record);
     }
     Ok(())
 }
 
 impl<'a> RmRun<'a> {
     /// Resolves a path. A path that does not exist has nothing to remove, so it does not stop the others.
-    async fn resolve_path(&self, path: &RemoteObject) -> Result<Option<(RmTarget, EntryStream<'a>)>> {
+    async fn select_entries_to_remove(&self, path: &RemoteObject) -> Result<Option<(RmTarget, EntryStream<'a>)>> {
         let args = self.args;
         let now = self.now;
         match select_entries(self.session, &ClientPath::Remote(path.clone()), &self.query).await {
@@ -94,7 +94,7 @@ impl<'a> RmRun<'a> {
                 if args.force {
                     self.report_no_match(path);
                 } else {
-                    self.session.out.report_failure(&error);
+                    self.session.out.print_error_and_set_status(&error);
                 }
                 Ok(None)
             }
@@ -112,12 +112,12 @@ impl<'a> RmRun<'a> {
         let mut existing_paths = Vec::new();
         for (index, path) in paths.iter().enumerate() {
             // The loop below resolves the first path before any change.
-            if index == 0 || self.resolve_path(path).await?.is_some() {
+            if index == 0 || self.select_entries_to_remove(path).await?.is_some() {
                 existing_paths.push(path);
             }
         }
         for path in existing_paths {
-            if let Some((target, entries)) = self.resolve_path(path).await? {
+            if let Some((target, entries)) = self.select_entries_to_remove(path).await? {
                 self.remove_target(&target, entries).await?;
             }
         }
@@ -130,7 +130,7 @@ impl<'a> RmRun<'a> {
         let mut targets = Vec::new();
         let mut seen = HashSet::new();
         for path in paths {
-            let Some((target, entries)) = self.resolve_path(path).await? else { continue };
+            let Some((target, entries)) = self.select_entries_to_remove(path).await? else { continue };
             let Some(entries) = none_if_empty(entries).await? else {
                 self.report_no_match(path);
                 continue;
@@ -151,21 +151,21 @@ impl<'a> RmRun<'a> {
             let mut undo_notes = BTreeSet::new();
             for (target, _) in &targets {
                 undo_notes.insert(match self.query.list_kind {
-                    ListKind::Objects => self.cached_protection(target).await.describe(),
+                    ListKind::Objects => self.get_or_detect_protection(target).await.undo_advice(),
                     ListKind::Versions | ListKind::Uploads => "They are removed permanently.",
                 });
             }
             let undo_note = undo_notes
                 .pop_first()
                 .filter(|_| undo_notes.is_empty())
-                .unwrap_or(RemovalProtection::Unknown.describe());
+                .unwrap_or(RemovalProtection::Unknown.undo_advice());
             let names = match targets.len() {
                 ..=MAX_PROMPT_PATHS => {
                     targets.iter().map(|(target, _)| target.path.to_string()).collect::<Vec<_>>().join(", ")
                 }
                 path_count => format_count(path_count as u64, "path"),
             };
-            confirm_async(format!("This removes {totals} from {names}. {undo_note}")).await?;
+            require_typed_yes_async(format!("This removes {totals} from {names}. {undo_note}")).await?;
             // Their times are from before the question.
             self.protections.clear();
         }
@@ -176,7 +176,7 @@ impl<'a> RmRun<'a> {
         Ok(())
     }
 
-    async fn cached_protection(&mut self, target: &RmTarget) -> RemovalProtection {
+    async fn get_or_detect_protection(&mut self, target: &RmTarget) -> RemovalProtection {
         let bucket = target.folder.with_key("").to_string();
         if let Some(cached) = self.protections.get(&bucket) {
             return *cached;
@@ -198,16 +198,16 @@ impl<'a> RmRun<'a> {
         let promises_undo =
             self.query.list_kind == ListKind::Objects && (session.out.shows_notes() || session.needs_confirmation());
         if promises_undo && let Some(undo) = self.prepare_undo(target, &first).await {
-            session.out.add_note(&undo);
+            session.out.add_exit_note(&undo);
         }
         let entries = stream::iter([Ok(first)]).chain(entries).boxed_local();
-        Box::pin(remove_entries(session, &target.folder, entries, guard, "remove")).await
+        Box::pin(remove_and_report_entries(session, &target.folder, entries, guard, "remove")).await
     }
 
     /// Returns the line that tells how to restore the target. Waits for the [next second](super::recovery::NextServerSecond)
     /// if that line depends on it.
     async fn prepare_undo(&mut self, target: &RmTarget, first: &ListedEntry) -> Option<String> {
-        let protection = self.cached_protection(target).await;
+        let protection = self.get_or_detect_protection(target).await;
         let is_single_object = target.shape == SelectionShape::SingleObject;
         let now = match protection {
             RemovalProtection::None | RemovalProtection::Unknown => return None,
@@ -220,12 +220,12 @@ impl<'a> RmRun<'a> {
                 Some(next.time)
             }
         };
-        let mut command = undo_command(self.session, &target.path);
+        let mut command = undo_command_line(self.session, &target.path);
         if !is_single_object && self.args.recursive {
             command += " -r";
         }
         if let Some(now) = now.filter(|_| !is_single_object) {
-            let attempt = RemovalAttempt::begin(&target.path, now);
+            let attempt = RemovalAttempt::open_locked_record(&target.path, now);
             let since = attempt.as_ref().map_or(now, |attempt| attempt.started_at);
             command += &format!(" --since {}", format_time(since));
             self.attempts.extend(attempt);

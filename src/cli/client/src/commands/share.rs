@@ -70,6 +70,10 @@ async fn add_recipients(session: &ClientSession, object: &RemoteObject, keys: &A
             .copy_replacing_prefix(object, &head, &old, new.into())
             .await?;
     }
-    session.out.print_change("add_recipient", &object.to_string(), json!({ "target": object.to_string() }));
+    session.out.print_change_unless_quiet(
+        "add_recipient",
+        &object.to_string(),
+        json!({ "target": object.to_string() }),
+    );
     Ok(())
 }

@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
 use super::preview::EntrySpool;
-use super::remove::{RemovalGuard, remove_entries};
+use super::remove::{RemovalGuard, remove_and_report_entries};
 use super::{check_no_overlap, for_each_parallel};
 use crate::checksum::ClientChecksum;
 use crate::entry::ListedEntry;
@@ -62,8 +62,8 @@ impl<'a> FolderComparison<'a> {
         compare_by: CompareBy,
         writes: bool,
     ) -> Result<Self> {
-        let source = session.resolve_path(&folders.source).await?.as_folder();
-        let target = session.resolve_path(&folders.target).await?.as_folder();
+        let source = session.resolve_path(&folders.source).await?.with_trailing_slash();
+        let target = session.resolve_path(&folders.target).await?.with_trailing_slash();
         let transfer = TransferContext::new(session, write_options, writes && target.as_remote().is_some())?;
         let expects_plaintext =
             !(transfer.keys.can_encrypt() || transfer.keys.can_decrypt() || write_options.secrets.raw);
@@ -87,7 +87,10 @@ impl<'a> FolderComparison<'a> {
     }
 
     /// Joins the listings of both folders. The source must exist; a missing target counts as empty.
-    pub async fn pair_entries(&self, folders: &FolderPairArgs) -> Result<LocalBoxStream<'a, Result<EntryPair>>> {
+    pub async fn list_and_pair_entries(
+        &self,
+        folders: &FolderPairArgs,
+    ) -> Result<LocalBoxStream<'a, Result<EntryPair>>> {
         let query = SelectionQuery {
             recursive: true,
             filter: NameFilter::new(&folders.patterns)?,
@@ -109,7 +112,10 @@ impl<'a> FolderComparison<'a> {
     }
 
     async fn open_both(&self, name: &str) -> Result<(OpenedEntry, OpenedEntry)> {
-        Ok((OpenedEntry::open(&self.source, name, None).await?, OpenedEntry::open(&self.target, name, None).await?))
+        Ok((
+            OpenedEntry::stat_file_or_object(&self.source, name, None).await?,
+            OpenedEntry::stat_file_or_object(&self.target, name, None).await?,
+        ))
     }
 
     async fn entries_differ(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
@@ -162,8 +168,8 @@ impl<'a> FolderComparison<'a> {
         let is_different = self.entries_differ(source, target).await?;
         if is_different && self.expects_plaintext {
             let (source, target) = self.open_both(&source.name).await?;
-            self.transfer.check_readable(&source)?;
-            self.transfer.check_readable(&target)?;
+            self.transfer.reject_if_undecryptable(&source)?;
+            self.transfer.reject_if_undecryptable(&target)?;
         }
         Ok(is_different)
     }
@@ -172,10 +178,10 @@ impl<'a> FolderComparison<'a> {
         if !self.expects_plaintext || self.target.as_remote().is_none() || !self.transfer.may_overwrite() {
             return Ok(());
         }
-        let target = OpenedEntry::open(&self.target, name, None).await;
+        let target = OpenedEntry::stat_file_or_object(&self.target, name, None).await;
         let target = target.context("cannot check whether the target is encrypted (--raw skips this check)")?;
         ensure!(
-            !target.is_encrypted() || OpenedEntry::open(&self.source, name, None).await?.is_encrypted(),
+            !target.is_encrypted() || OpenedEntry::stat_file_or_object(&self.source, name, None).await?.is_encrypted(),
             "not replacing the target, because it is encrypted; pass --encrypt-to or --passphrase, \
              or --raw to replace it with plain text"
         );
@@ -214,13 +220,13 @@ impl<'a> FolderComparison<'a> {
         let name = entry.name.clone();
         let record = |source: &ListedEntry, target: Option<&ListedEntry>| {
             if let Some(mirrored) = mirrored {
-                mirrored.borrow_mut().record(source, target);
+                mirrored.borrow_mut().record_in_sync(source, target);
             }
         };
         if let Some(target_entry) = target_entry {
             let target = || self.target.join(&name).to_string();
             if !self.needs_copy(&entry, &target_entry, mirrored).await.with_context(target)? {
-                self.session.out.progress().dec_length(entry.size);
+                self.session.out.get_or_show_progress_bar().dec_length(entry.size);
                 record(&entry, Some(&target_entry));
                 return Ok(());
             }
@@ -233,7 +239,7 @@ impl<'a> FolderComparison<'a> {
             target_name: name,
             downloaded_file: OnceCell::new(),
         };
-        self.transfer.run_job(&job, false).await?;
+        self.transfer.copy_or_move_entry(&job, false).await?;
         record(&job.entry, job.downloaded_file.get());
         Ok(())
     }
@@ -250,7 +256,7 @@ impl<'a> FolderComparison<'a> {
     ) -> Result<Option<EntrySpool>> {
         let session = self.session;
         // Entries to remove are spooled to disk until all copies have succeeded.
-        let spool = (target_only_policy == TargetOnlyPolicy::Remove).then(EntrySpool::create_file).transpose()?;
+        let spool = (target_only_policy == TargetOnlyPolicy::Remove).then(EntrySpool::create_temp_file).transpose()?;
         let mut spool = spool.map(BufWriter::new);
         let mut has_source = false;
         let mut has_target_only = false;
@@ -265,10 +271,10 @@ impl<'a> FolderComparison<'a> {
                 }
             };
             has_source = true;
-            session.out.progress().inc_length(entry.size);
+            session.out.get_or_show_progress_bar().inc_length(entry.size);
             Ok(Some((entry, target_entry)))
         };
-        let updates = self.pair_entries(folders).await?.try_filter_map(|pair| future::ready(classify(pair)));
+        let updates = self.list_and_pair_entries(folders).await?.try_filter_map(|pair| future::ready(classify(pair)));
         for_each_parallel(session, updates.boxed_local(), &|(entry, target_entry)| {
             self.copy_if_needed(entry, target_entry, mirrored).boxed_local()
         })
@@ -327,7 +333,8 @@ impl<'a> FolderComparison<'a> {
     /// Removes entries from the target, unless they have changed since they were listed.
     pub async fn remove_from_target(&self, mut entries: EntryStream<'_>) -> Result<()> {
         if let Some(folder) = self.target.as_remote() {
-            return remove_entries(self.session, folder, entries, RemovalGuard::OnlyIfUnchanged, "remove").await;
+            return remove_and_report_entries(self.session, folder, entries, RemovalGuard::OnlyIfUnchanged, "remove")
+                .await;
         }
         while let Some(ListedEntry { name, etag, .. }) = entries.try_next().await? {
             // Yield, so that signals are handled.
@@ -335,8 +342,8 @@ impl<'a> FolderComparison<'a> {
             let path = self.target.join(&name).to_string();
             let remove = || local::remove_if_unchanged(&self.target.local_path(), &name, &etag.unwrap_or_default());
             match (!self.session.options.dry_run).then(remove) {
-                Some(Err(error)) => self.session.out.report_failure(&error.context(path)),
-                _ => self.session.out.print_change("remove", &path, json!({ "target": path })),
+                Some(Err(error)) => self.session.out.print_error_and_set_status(&error.context(path)),
+                _ => self.session.out.print_change_unless_quiet("remove", &path, json!({ "target": path })),
             }
         }
         Ok(())
@@ -354,7 +361,7 @@ pub async fn run(session: &ClientSession, args: SyncArgs) -> Result<()> {
 pub async fn run_diff(session: &ClientSession, args: DiffArgs) -> Result<()> {
     let write_options = ClientWriteOptions { secrets: args.secrets, ..ClientWriteOptions::default() };
     let comparison = &FolderComparison::new(session, &args.folders, &write_options, CompareBy::Content, false).await?;
-    let verdicts = comparison.pair_entries(&args.folders).await?.map_ok(|pair| async move {
+    let verdicts = comparison.list_and_pair_entries(&args.folders).await?.map_ok(|pair| async move {
         Ok(match pair {
             EntryPair::SourceOnly(entry) => Some(('<', "only_in_source", entry.name)),
             EntryPair::TargetOnly(entry) => Some(('>', "only_in_target", entry.name)),
@@ -376,14 +383,14 @@ pub async fn run_diff(session: &ClientSession, args: DiffArgs) -> Result<()> {
                 has_differences = true;
                 session.out.print_result(&format!("{sign} {name}"), &json!({ "name": name, "difference": difference }));
             }
-            Err(error) => session.out.report_failure(&error),
+            Err(error) => session.out.print_error_and_set_status(&error),
         }
     }
     if is_empty {
         session.out.report_if_no_results("nothing matches in either folder, so nothing was compared");
     }
     if has_differences && !session.out.has_failed() {
-        session.out.set_status(status::DIFFERENT);
+        session.out.set_exit_status(status::DIFFERENT);
     }
     Ok(())
 }

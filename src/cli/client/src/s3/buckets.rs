@@ -68,7 +68,8 @@ impl SdkStore {
         &self,
         token: Option<String>,
     ) -> Result<(Vec<(String, SystemTime)>, Option<String>)> {
-        let page = self.send(self.client.list_buckets().set_continuation_token(token.clone()).send()).await?;
+        let page =
+            self.send_and_map_error(self.client.list_buckets().set_continuation_token(token.clone()).send()).await?;
         let buckets = page.buckets.into_iter().flatten();
         let buckets = buckets.map(|bucket| Ok((bucket.name.unwrap_or_default(), require_time(bucket.creation_date)?)));
         let next = page.continuation_token.filter(|next| !next.is_empty() && Some(next) != token.as_ref());
@@ -114,7 +115,7 @@ impl RemoteObject {
     }
 
     /// Returns the latest version or delete marker of this key. Unlike HeadObject, it needs no right to read the object.
-    pub async fn latest_version(&self) -> Result<Option<ListedEntry>> {
+    pub async fn fetch_latest_version(&self) -> Result<Option<ListedEntry>> {
         let page = Box::pin(self.list_page(ListKind::Versions, false, ClientListCursor::default())).await;
         let (entries, _) = page.with_context(|| format!("cannot list the versions of {self}"))?;
         Ok(entries.into_iter().find(|entry| entry.name == self.key))
@@ -124,7 +125,7 @@ impl RemoteObject {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(self.stored_key()?);
         let request =
             request.set_delimiter(delimiter).encoding_type(EncodingType::Url).set_continuation_token(cursor.marker);
-        let page = self.store.send(request.send()).await?;
+        let page = self.store.send_and_map_error(request.send()).await?;
         let mut entries = Vec::new();
         for object in page.contents.into_iter().flatten() {
             let size = require_size(object.size)?;
@@ -146,7 +147,7 @@ impl RemoteObject {
         let request = request.set_delimiter(delimiter).encoding_type(EncodingType::Url);
         let page = self
             .store
-            .send(request.set_key_marker(cursor.marker).set_version_id_marker(cursor.id_marker).send())
+            .send_and_map_error(request.set_key_marker(cursor.marker).set_version_id_marker(cursor.id_marker).send())
             .await?;
         let mut entries = Vec::new();
         for version in page.versions.into_iter().flatten() {
@@ -186,7 +187,7 @@ impl RemoteObject {
         let request = request.set_delimiter(delimiter).encoding_type(EncodingType::Url);
         let page = self
             .store
-            .send(request.set_key_marker(cursor.marker).set_upload_id_marker(cursor.id_marker).send())
+            .send_and_map_error(request.set_key_marker(cursor.marker).set_upload_id_marker(cursor.id_marker).send())
             .await?;
         let mut entries = Vec::new();
         for upload in page.uploads.into_iter().flatten() {
@@ -210,8 +211,10 @@ impl RemoteObject {
             objects.push(identifier.set_e_tag(etag.clone()).build()?);
         }
         let delete = Delete::builder().set_objects(Some(objects.clone())).quiet(true).build()?;
-        let response =
-            self.store.send(self.store.client.delete_objects().bucket(&self.bucket).delete(delete).send()).await?;
+        let response = self
+            .store
+            .send_and_map_error(self.store.client.delete_objects().bucket(&self.bucket).delete(delete).send())
+            .await?;
         let is_error_for = |error: &aws_sdk_s3::types::Error, object: &ObjectIdentifier| {
             let versions = error.version_id().filter(|id| !id.is_empty()).zip(object.version_id());
             error.key() == Some(object.key()) && versions.is_none_or(|(one, other)| one == other)
@@ -232,16 +235,22 @@ impl RemoteObject {
             region.map(|name| CreateBucketConfiguration::builder().location_constraint(name.into()).build());
         let request =
             self.store.client.create_bucket().bucket(&self.bucket).set_create_bucket_configuration(configuration);
-        self.store.send(request.set_object_lock_enabled_for_bucket(object_lock.then_some(true)).send()).await.map(drop)
+        self.store
+            .send_and_map_error(request.set_object_lock_enabled_for_bucket(object_lock.then_some(true)).send())
+            .await
+            .map(drop)
     }
 
     pub async fn delete_bucket(&self) -> Result<()> {
-        self.store.send(self.store.client.delete_bucket().bucket(&self.bucket).send()).await.map(drop)
+        self.store.send_and_map_error(self.store.client.delete_bucket().bucket(&self.bucket).send()).await.map(drop)
     }
 
     /// Returns the bucket's versioning state: `Enabled`, `Suspended` or `Off`.
     pub async fn fetch_versioning(&self) -> Result<String> {
-        let response = self.store.send(self.store.client.get_bucket_versioning().bucket(&self.bucket).send()).await?;
+        let response = self
+            .store
+            .send_and_map_error(self.store.client.get_bucket_versioning().bucket(&self.bucket).send())
+            .await?;
         Ok(response.status().map_or("Off", BucketVersioningStatus::as_str).to_owned())
     }
 
@@ -249,6 +258,6 @@ impl RemoteObject {
         let configuration = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
         let request =
             self.store.client.put_bucket_versioning().bucket(&self.bucket).versioning_configuration(configuration);
-        self.store.send(request.send()).await.map(drop)
+        self.store.send_and_map_error(request.send()).await.map(drop)
     }
 }

@@ -47,12 +47,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// `text` is not an HTTP or HTTPS URL, or has more than a host, port and path.
 pub fn parse_endpoint(text: &str) -> Result<Url> {
     ensure!(!text.contains(['@', '?', '#']), "an endpoint URL must not include a user, password, query or fragment");
-    endpoint::parse_url(text)
+    endpoint::parse_http_url(text)
 }
 
 impl SdkStore {
     /// Creates a client for the store of `alias` or, without one, for the store of `s3://` paths. Sends no request.
-    pub async fn connect(
+    pub async fn create_client(
         label: String,
         alias: Option<&EndpointAlias>,
         options: &ClientOptions,
@@ -137,7 +137,7 @@ fn profile_provider(
 ///
 /// # Errors
 /// The profile does not exist or has no keys.
-pub fn profile_keys(profile: Option<&str>) -> Result<ClientCredentials> {
+pub fn load_profile_keys(profile: Option<&str>) -> Result<ClientCredentials> {
     let profile = profile.map(str::to_owned).or_else(|| non_empty_var("AWS_PROFILE")).unwrap_or("default".to_owned());
     // The caller may be on a thread of another runtime.
     let reader = std::thread::Builder::new().spawn(move || {

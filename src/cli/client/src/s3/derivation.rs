@@ -14,7 +14,7 @@ impl RemoteObject {
     /// Takes one listing request, unless the key file has text besides the secret, or the bucket has names that were
     /// encrypted with a key derived from such text.
     pub async fn detect_names_key(&self) -> Result<Option<usize>> {
-        let derivations = self.store.names.derivations();
+        let derivations = self.store.names.derived_keys();
         let Some(preferred) = derivations.first() else { return Ok(None) };
         let top_names = match self.list_top_level_names().await {
             Ok(names) => Some(names),
@@ -54,7 +54,7 @@ impl RemoteObject {
     /// current objects, returns the names of its versions and delete markers instead.
     async fn list_top_level_names(&self) -> Result<Vec<String>> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).delimiter("/");
-        let page = self.store.send(request.encoding_type(EncodingType::Url).send()).await?;
+        let page = self.store.send_and_map_error(request.encoding_type(EncodingType::Url).send()).await?;
         let objects = page.contents().iter().filter_map(|object| object.key());
         let names = objects.chain(page.common_prefixes().iter().filter_map(|folder| folder.prefix()));
         let names: Vec<_> = names.filter_map(|name| decode_listed_key(name, page.encoding_type()).ok()).collect();
@@ -63,7 +63,9 @@ impl RemoteObject {
         }
         let request = self.store.client.list_object_versions().bucket(&self.bucket).max_keys(100);
         // Not every store has versions, and not every user may list them.
-        let Ok(page) = self.store.send(request.encoding_type(EncodingType::Url).send()).await else { return Ok(names) };
+        let Ok(page) = self.store.send_and_map_error(request.encoding_type(EncodingType::Url).send()).await else {
+            return Ok(names);
+        };
         let keys = page.versions().iter().filter_map(|version| version.key());
         let keys = keys.chain(page.delete_markers().iter().filter_map(|marker| marker.key()));
         Ok(keys.filter_map(|name| decode_listed_key(name, page.encoding_type()).ok()).collect())
@@ -71,7 +73,7 @@ impl RemoteObject {
 
     async fn has_keys_with_prefix(&self, stored_prefix: &str) -> Result<bool> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(stored_prefix).max_keys(1);
-        match self.store.send(request.encoding_type(EncodingType::Url).send()).await {
+        match self.store.send_and_map_error(request.encoding_type(EncodingType::Url).send()).await {
             Ok(page) => Ok(!page.contents().is_empty()),
             Err(error) if has_http_status(&error, 403) => Ok(false),
             Err(error) => Err(error),

@@ -11,7 +11,7 @@ use super::SdkStore;
 use crate::error::{StoreErrorResponse, StoreUnreachable};
 
 impl SdkStore {
-    pub(super) fn send<'a, T: 'a, E: ProvideErrorMetadata + std::error::Error + 'static>(
+    pub(super) fn send_and_map_error<'a, T: 'a, E: ProvideErrorMetadata + std::error::Error + 'static>(
         &'a self,
         request: impl Future<Output = Result<T, SdkError<E>>> + Send + 'a,
     ) -> BoxFuture<'a, Result<T>> {

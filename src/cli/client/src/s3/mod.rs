@@ -20,7 +20,7 @@ use aws_sdk_s3::primitives::DateTime;
 use serde::Serialize;
 
 pub use self::buckets::{ClientListCursor, ListKind, ObjectRemoval};
-pub use self::connect::{parse_endpoint, profile_keys};
+pub use self::connect::{load_profile_keys, parse_endpoint};
 use crate::checksum::{ClientChecksum, Crc64};
 use crate::names::NameCipher;
 
@@ -61,7 +61,7 @@ impl RemoteObject {
     }
 
     /// Decrypts a key of this store. Returns `None` if it was stored with another `--names-key`.
-    pub fn plain_key(&self, stored: &str) -> Option<String> {
+    pub fn decrypt_key_name(&self, stored: &str) -> Option<String> {
         self.store.names.to_plain_name(stored)
     }
 

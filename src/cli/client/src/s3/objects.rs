@@ -94,7 +94,7 @@ impl RemoteObject {
             .set_part_number(part.map(|(number, _)| number.into()))
             .set_if_match(part.map(|(_, etag)| etag.to_owned()))
             .checksum_mode(ChecksumMode::Enabled);
-        let head = self.store.send(request.send()).await?;
+        let head = self.store.send_and_map_error(request.send()).await?;
         let etag = head.e_tag.context("the response has no ETag: is this an S3 endpoint?")?;
         let checksums = [
             (ClientChecksumAlgorithm::Crc64Nvme, head.checksum_crc64_nvme),
@@ -141,7 +141,7 @@ impl RemoteObject {
         let mut attributes = *head.attributes.clone();
         if head.has_tags {
             let request = request!(self.get_object_tagging).set_version_id(self.version.clone());
-            let tags = self.store.send(request.send()).await?.tag_set;
+            let tags = self.store.send_and_map_error(request.send()).await?.tag_set;
             attributes.tags = tags.into_iter().map(|tag| (tag.key, tag.value)).collect();
         }
         Ok(attributes)
@@ -150,7 +150,8 @@ impl RemoteObject {
     /// Downloads a non-empty byte range. Fails unless the object still has `etag` and the whole range arrives.
     pub async fn get_range(&self, etag: &str, range: &Range<u64>) -> Result<Bytes> {
         let request = request!(self.get_object).set_version_id(self.version.clone());
-        let mut response = self.store.send(request.if_match(etag).range(range_header(range)).send()).await?;
+        let mut response =
+            self.store.send_and_map_error(request.if_match(etag).range(range_header(range)).send()).await?;
         ensure!(response.e_tag().is_none_or(|actual| actual == etag), "the object was changed concurrently; try again");
         let len = usize::try_from(range.end - range.start)?;
         let mut bytes = PartBuffer::default();
@@ -190,11 +191,11 @@ impl RemoteObject {
             .set_checksum_crc64_nvme(crc_header)
             .set_content_md5(md5)
             .body(bytes.into());
-        let response = self.store.send(with_condition!(condition, request).send()).await?;
+        let response = self.store.send_and_map_error(with_condition!(condition, request).send()).await?;
         Ok(Crc64::verify_if_known(Some(crc), parse_crc64(response.checksum_crc64_nvme))?)
     }
 
-    fn copy_source(&self) -> Result<String> {
+    fn copy_source_header(&self) -> Result<String> {
         let version = self
             .version
             .as_ref()
@@ -214,9 +215,9 @@ impl RemoteObject {
     ) -> Result<bool> {
         let request = request!(self.copy_object, attributes)
             .metadata_directive(MetadataDirective::Replace)
-            .copy_source(source.copy_source()?)
+            .copy_source(source.copy_source_header()?)
             .copy_source_if_match(&head.etag);
-        let response = self.store.send(with_condition!(condition, request).send()).await?;
+        let response = self.store.send_and_map_error(with_condition!(condition, request).send()).await?;
         let copy = response.copy_object_result.context("the store did not confirm the copy")?;
         Ok(Crc64::verify_if_known(head.crc64(), parse_crc64(copy.checksum_crc64_nvme))?
             || copy.e_tag.as_ref() == Some(&head.etag))
@@ -225,15 +226,15 @@ impl RemoteObject {
     /// Deletes the object. If `etag` is given, the object is deleted only if it still has that ETag.
     pub async fn delete(&self, etag: Option<String>) -> Result<()> {
         let request = request!(self.delete_object).set_version_id(self.version.clone()).set_if_match(etag);
-        self.store.send(request.send()).await.map(drop)
+        self.store.send_and_map_error(request.send()).await.map(drop)
     }
 
     /// Returns a presigned URL for GET or, with `upload`, for PUT.
     pub async fn presign(&self, upload: bool, expires: Duration) -> Result<String> {
         let config = PresigningConfig::expires_in(expires)?;
         let signing = match upload {
-            true => self.store.send(request!(self.put_object).presigned(config)),
-            false => self.store.send(request!(self.get_object).presigned(config)),
+            true => self.store.send_and_map_error(request!(self.put_object).presigned(config)),
+            false => self.store.send_and_map_error(request!(self.get_object).presigned(config)),
         };
         Ok(signing.await?.uri().to_owned())
     }
@@ -244,7 +245,7 @@ impl RemoteObject {
             .set_tagging(attributes.tagging_header())
             .set_checksum_algorithm(self.checksum_algorithm())
             .set_checksum_type(self.checksum_algorithm().map(|_| ChecksumType::FullObject));
-        self.store.send(request.send()).await?.upload_id.context("the response has no upload ID")
+        self.store.send_and_map_error(request.send()).await?.upload_id.context("the response has no upload ID")
     }
 
     pub async fn upload_part(&self, upload_id: &str, number: i32, bytes: Bytes, crc: Crc64) -> Result<SentPart> {
@@ -256,7 +257,7 @@ impl RemoteObject {
             .set_checksum_crc64_nvme(crc_header)
             .set_content_md5(md5)
             .body(bytes.into());
-        let etag = self.store.send(request.send()).await?.e_tag.context("the response has no ETag")?;
+        let etag = self.store.send_and_map_error(request.send()).await?.e_tag.context("the response has no ETag")?;
         Ok(SentPart { number, size, etag, crc64: Some(crc) })
     }
 
@@ -271,11 +272,15 @@ impl RemoteObject {
         let request = request!(self.upload_part_copy)
             .upload_id(upload_id)
             .part_number(number)
-            .copy_source(source.copy_source()?)
+            .copy_source(source.copy_source_header()?)
             .copy_source_if_match(etag)
             .copy_source_range(range_header(&range));
-        let copy =
-            self.store.send(request.send()).await?.copy_part_result.context("the store did not confirm the copy")?;
+        let copy = self
+            .store
+            .send_and_map_error(request.send())
+            .await?
+            .copy_part_result
+            .context("the store did not confirm the copy")?;
         let etag = copy.e_tag.context("the response has no ETag")?;
         Ok(SentPart { number, size: range.end - range.start, etag, crc64: parse_crc64(copy.checksum_crc64_nvme) })
     }
@@ -286,7 +291,7 @@ impl RemoteObject {
         let mut marker = None;
         loop {
             let request = request!(self.list_parts).upload_id(upload_id).set_part_number_marker(marker);
-            let page = self.store.send(request.send()).await?;
+            let page = self.store.send_and_map_error(request.send()).await?;
             let previous_count = parts.len();
             for part in page.parts.into_iter().flatten() {
                 let (number, etag) = part.part_number.zip(part.e_tag).context("a part has no number or no ETag")?;
@@ -314,7 +319,7 @@ impl RemoteObject {
         parts: &[SentPart],
         condition: &ClientWriteCondition,
     ) -> Result<bool> {
-        let object_crc = SentPart::combine(Crc64::default(), parts);
+        let object_crc = SentPart::combine_crcs(Crc64::default(), parts);
         let crc_header = |crc: Option<Crc64>| self.checksum_algorithm().and(crc).map(Crc64::to_base64);
         let parts = parts.iter().map(|part| {
             let builder = CompletedPart::builder().part_number(part.number).e_tag(&part.etag);
@@ -325,13 +330,13 @@ impl RemoteObject {
             .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts.collect())).build())
             .set_checksum_type(crc_header(object_crc).map(|_| ChecksumType::FullObject))
             .set_checksum_crc64_nvme(crc_header(object_crc));
-        let response = self.store.send(with_condition!(condition, request).send()).await?;
+        let response = self.store.send_and_map_error(with_condition!(condition, request).send()).await?;
         Ok(Crc64::verify_if_known(object_crc, parse_crc64(response.checksum_crc64_nvme))?)
     }
 
     /// Aborts an upload. Succeeds if the upload no longer exists.
     pub async fn abort_upload(&self, upload_id: &str) -> Result<()> {
-        match self.store.send(request!(self.abort_multipart_upload).upload_id(upload_id).send()).await {
+        match self.store.send_and_map_error(request!(self.abort_multipart_upload).upload_id(upload_id).send()).await {
             Err(error) if !has_http_status(&error, 404) => Err(error),
             _ => Ok(()),
         }
@@ -340,7 +345,7 @@ impl RemoteObject {
 
 impl SentPart {
     /// Returns the CRC of the data that `prefix_crc` covers followed by `parts`, or `None` if a part has no CRC.
-    pub fn combine(prefix_crc: Crc64, parts: &[Self]) -> Option<Crc64> {
+    pub fn combine_crcs(prefix_crc: Crc64, parts: &[Self]) -> Option<Crc64> {
         parts.iter().try_fold(prefix_crc, |object_crc, part| Some(object_crc.combine(part.crc64?, part.size)))
     }
 }

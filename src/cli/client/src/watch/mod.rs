@@ -56,7 +56,7 @@ impl MirroredEntries {
     }
 
     /// Records that `source` equals `target` or, without a target, that it was just copied to a store.
-    pub fn record(&mut self, source: &ListedEntry, target: Option<&ListedEntry>) {
+    pub fn record_in_sync(&mut self, source: &ListedEntry, target: Option<&ListedEntry>) {
         if self.entries.len() < MAX_TRACKED_NAMES {
             let fingerprints = (self.fingerprint(source), target.map(|target| self.fingerprint(target)));
             self.entries.insert(self.hasher.hash_one(&source.name), fingerprints);

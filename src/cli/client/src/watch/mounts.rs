@@ -21,8 +21,8 @@ pub struct MountTracker {
 impl MountTracker {
     /// Records the current mount points of `directory`, and returns those seen earlier that are gone, each with its
     /// folder. Finds nothing on a system without a mount table.
-    pub fn find_unmounted(&mut self, directory: &Path) -> Vec<(PathBuf, PathBuf)> {
-        let table = TextFile::open(Path::new("/proc/self/mounts"), MAX_MOUNT_TABLE_LEN);
+    pub fn refresh_and_find_unmounted(&mut self, directory: &Path) -> Vec<(PathBuf, PathBuf)> {
+        let table = TextFile::read_bounded(Path::new("/proc/self/mounts"), MAX_MOUNT_TABLE_LEN);
         let lines = table.iter().flat_map(|table| table.bytes().split(|byte| *byte == b'\n'));
         let mount_points: Vec<PathBuf> =
             lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(1)).map(unescape_mount_path).collect();

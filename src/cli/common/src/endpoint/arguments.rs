@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
-use super::environment::{CommandKind, choose_from_environment, import_credentials, session_token};
+use super::environment::{CommandKind, choose_from_environment, import_keys_from_env, session_token_from_env};
 use super::{AdminEndpoint, ConnectOptions, EndpointOrigin, SharedStore};
 use crate::alias::{self, ClientCredentials};
 use crate::confirm::shell_quote;
@@ -97,7 +97,7 @@ impl AdminEndpoint {
     /// # Errors
     /// The alias does not exist or has no keys.
     pub fn for_other_alias(&self, name: &str) -> Result<Self> {
-        let alias = alias::find(name)?;
+        let alias = alias::load_by_name(name)?;
         let explicit_options = self.explicit_options().clone();
         Ok(Self {
             keys: Some(alias.resolve_credentials()?),
@@ -123,7 +123,8 @@ impl AdminEndpoint {
             (target.url, target.origin) = url_from_environment(CommandKind::Import);
         }
         if target.keys.is_none() {
-            target.keys = Some(ClientCredentials { pair: import_credentials()?, session_token: session_token() });
+            target.keys =
+                Some(ClientCredentials { pair: import_keys_from_env()?, session_token: session_token_from_env() });
         }
         Ok(target)
     }
@@ -133,7 +134,7 @@ impl AdminEndpoint {
     /// # Errors
     /// The argument has another form, or a flag or an earlier argument has selected another cluster.
     pub fn resolve_bucket_argument(&mut self, argument: &mut String) -> Result<()> {
-        *argument = place::parse_bucket_name(self.strip_alias(argument)?.unwrap_or(argument))?;
+        *argument = place::parse_bucket_name(self.select_and_strip_alias(argument)?.unwrap_or(argument))?;
         if let EndpointOrigin::Environment { has_bucket, .. } = &mut self.origin {
             *has_bucket = true;
         }
@@ -145,7 +146,7 @@ impl AdminEndpoint {
     /// # Errors
     /// As for [`Self::resolve_bucket_argument`], or the key is missing although `needs_key` is set.
     pub fn resolve_object_argument<'a>(&mut self, argument: &'a str, needs_key: bool) -> Result<(&'a str, &'a str)> {
-        let path = self.strip_alias(argument)?.or_else(|| argument.strip_prefix("s3://"));
+        let path = self.select_and_strip_alias(argument)?.or_else(|| argument.strip_prefix("s3://"));
         let parts = path
             .and_then(|path| place::split_bucket_and_path(path).ok())
             .filter(|(_, key)| !(needs_key && key.is_empty()));
@@ -160,7 +161,8 @@ impl AdminEndpoint {
     /// # Errors
     /// Both forms fit, and that cluster does not respond.
     pub async fn resolve_path_argument<'a>(&mut self, argument: &'a str) -> Result<&'a str> {
-        let Some((name, rest)) = place::split_alias(argument).filter(|(name, _)| alias::find(name).is_ok()) else {
+        let Some((name, rest)) = place::split_alias(argument).filter(|(name, _)| alias::load_by_name(name).is_ok())
+        else {
             return Ok(argument);
         };
         let remedy = format!(
@@ -171,9 +173,10 @@ impl AdminEndpoint {
         let is_bucket = match &self.origin {
             EndpointOrigin::Flag => return Ok(argument),
             EndpointOrigin::Alias { .. } => false,
-            EndpointOrigin::Environment { .. } => {
-                self.has_bucket(name).await.with_context(|| format!("{name} may be a bucket or an alias; {remedy}"))?
-            }
+            EndpointOrigin::Environment { .. } => self
+                .probe_bucket_exists(name)
+                .await
+                .with_context(|| format!("{name} may be a bucket or an alias; {remedy}"))?,
         };
         if is_bucket {
             errln!("cairn: using the bucket {name} at {}, not the alias {name}; {remedy}", self.url);
@@ -182,10 +185,10 @@ impl AdminEndpoint {
         self.select_alias(name).map(|()| rest)
     }
 
-    async fn has_bucket(&self, name: &str) -> Result<bool> {
+    async fn probe_bucket_exists(&self, name: &str) -> Result<bool> {
         let probe_endpoint = Self { origin: EndpointOrigin::Flag, store: SharedStore::default(), ..self.clone() };
         // Without keys or a valid URL, the environment names no cluster.
-        if probe_endpoint.connect().is_err() {
+        if probe_endpoint.create_client().is_err() {
             return Ok(false);
         }
         let Err(error) = probe_endpoint.send(routes::overview(name).request, BUCKET_LOOKUP_TIMEOUT).await else {
@@ -199,9 +202,9 @@ impl AdminEndpoint {
     }
 
     /// If `argument` starts with an alias, selects it and returns the rest.
-    fn strip_alias<'a>(&mut self, argument: &'a str) -> Result<Option<&'a str>> {
+    fn select_and_strip_alias<'a>(&mut self, argument: &'a str) -> Result<Option<&'a str>> {
         match place::split_alias(argument) {
-            Some((name, rest)) if alias::load()?.contains_key(name) => self.select_alias(name).map(|()| Some(rest)),
+            Some((name, rest)) if alias::load_all()?.contains_key(name) => self.select_alias(name).map(|()| Some(rest)),
             _ => Ok(None),
         }
     }

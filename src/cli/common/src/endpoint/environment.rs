@@ -21,7 +21,7 @@ const MISSING_KEYS_MESSAGE: &str =
 ///
 /// # Errors
 /// No pair of variables is set, or MinIO's are invalid.
-pub fn admin_credentials() -> Result<(String, String)> {
+pub fn admin_keys_from_env() -> Result<(String, String)> {
     match cairn_keys_from_env().or_else(aws_keys_from_env) {
         Some(keys) => Ok(keys),
         None => {
@@ -30,22 +30,22 @@ pub fn admin_credentials() -> Result<(String, String)> {
     }
 }
 
-/// Like [`admin_credentials`], but ignores MinIO's variables, which during an import may belong to the source.
+/// Like [`admin_keys_from_env`], but ignores MinIO's variables, which during an import may belong to the source.
 ///
 /// # Errors
 /// Neither Cairn's nor AWS's pair of variables is set.
-pub fn import_credentials() -> Result<(String, String)> {
+pub fn import_keys_from_env() -> Result<(String, String)> {
     cairn_keys_from_env().or_else(aws_keys_from_env).context(MISSING_KEYS_MESSAGE)
 }
 
-/// Returns `AWS_SESSION_TOKEN`, unless [`admin_credentials`] uses the root user's keys, which
+/// Returns `AWS_SESSION_TOKEN`, unless [`admin_keys_from_env`] uses the root user's keys, which
 /// have no session token.
-pub fn session_token() -> Option<String> {
+pub fn session_token_from_env() -> Option<String> {
     let uses_root = ["CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY"].iter().all(|name| std::env::var(name).is_ok());
     std::env::var("AWS_SESSION_TOKEN").ok().filter(|_| !uses_root)
 }
 
-/// Returns whether [`admin_credentials`] uses AWS's variables.
+/// Returns whether [`admin_keys_from_env`] uses AWS's variables.
 pub fn uses_aws_keys() -> bool {
     cairn_keys_from_env().is_none() && aws_keys_from_env().is_some()
 }
@@ -115,9 +115,9 @@ pub fn choose_from_environment(kind: CommandKind<'_>) -> EndpointChoice {
     let profile =
         non_empty_var("AWS_PROFILE").filter(|_| ignores_profile).map(|_| "the endpoint of AWS_PROFILE".to_owned());
     let other = [cairn, aws].into_iter().flatten().find(|(other, _)| !is_same_url(other, &url));
-    let other = other.map(|(url, name)| format!("{} ({name})", without_secrets(&url))).or(profile);
+    let other = other.map(|(url, name)| format!("{} ({name})", url_without_secrets(&url))).or(profile);
     let notice =
-        other.map(|other| format!("using {} ({origin}), not {other}; choose with --alias", without_secrets(&url)));
+        other.map(|other| format!("using {} ({origin}), not {other}; choose with --alias", url_without_secrets(&url)));
     EndpointChoice { url: Some(url), notice }
 }
 
@@ -133,7 +133,7 @@ pub fn is_same_url(first: &str, second: &str) -> bool {
     first == second || normalize(first).is_some_and(|url| Some(url) == normalize(second))
 }
 
-fn without_secrets(url: &str) -> String {
+fn url_without_secrets(url: &str) -> String {
     match Url::parse(url).ok().filter(Url::has_host) {
         Some(url) => url.origin().ascii_serialization() + url.path().trim_end_matches('/'),
         None => "an invalid URL".to_owned(),

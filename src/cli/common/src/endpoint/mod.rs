@@ -24,14 +24,14 @@ use serde::de::DeserializeOwned;
 
 use self::environment::container_server;
 pub use self::environment::{
-    CommandKind, EndpointChoice, LOCAL_URL, admin_credentials, choose_from_environment, import_credentials,
-    is_same_url, root_keys_for_objects, session_token, uses_aws_keys,
+    CommandKind, EndpointChoice, LOCAL_URL, admin_keys_from_env, choose_from_environment, import_keys_from_env,
+    is_same_url, root_keys_for_objects, session_token_from_env, uses_aws_keys,
 };
 use crate::alias::ClientCredentials;
 use crate::confirm::shell_quote;
 use crate::errln;
 use crate::terminal::escape_for_terminal;
-use crate::terminal::print;
+use crate::terminal::print_or_exit;
 pub use cairn_gateway_outbound::is_loopback;
 pub use cairn_gateway_remote::error_status;
 
@@ -98,7 +98,7 @@ pub fn print_notice_once(notice: Option<&str>) {
     }
 }
 
-/// Like [`AdminEndpoint::command_flags`]. The URL is always named, because a variable may have been set for one command only.
+/// Like [`AdminEndpoint::flags_for_suggested_command`]. The URL is always named, because a variable may have been set for one command only.
 pub fn url_flags(url: &str, ca: Option<&Path>) -> String {
     format!(" --endpoint {}{}", shell_quote(url), ca_flag(ca))
 }
@@ -143,11 +143,11 @@ impl AdminEndpoint {
             store,
             keys,
         };
-        let store = endpoint.connect()?;
+        let store = endpoint.create_client()?;
         Ok(Self { store: SharedStore(Arc::new(store.into())), ..endpoint })
     }
 
-    /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use these keys.
+    /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::create_client) use these keys.
     #[must_use]
     pub fn for_other_cluster(&self, url: &str, pair: (String, String), ca: Option<PathBuf>) -> Self {
         Self {
@@ -171,16 +171,16 @@ impl AdminEndpoint {
     }
 
     /// Returns the flags, each after a space, that a suggested command needs to reach this endpoint and no other.
-    pub fn command_flags(&self) -> String {
+    pub fn flags_for_suggested_command(&self) -> String {
         let ca = self.explicit_options().ca.as_deref();
         self.alias().map_or_else(|| url_flags(&self.url, ca), |name| alias_flags(name, ca))
     }
 
-    /// Returns the session token that belongs to the keys. [`Self::connect`] leaves out one from the environment.
+    /// Returns the session token that belongs to the keys. [`Self::create_client`] leaves out one from the environment.
     pub fn session_token(&self) -> Option<String> {
         match &self.keys {
             Some(keys) => keys.session_token.clone(),
-            None => session_token().filter(|_| uses_aws_keys()),
+            None => session_token_from_env().filter(|_| uses_aws_keys()),
         }
     }
 
@@ -198,7 +198,7 @@ impl AdminEndpoint {
         let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
         let response = decode_response(&body)?;
         if self.json {
-            print(&format!("{}\n", String::from_utf8_lossy(&body)));
+            print_or_exit(&format!("{}\n", String::from_utf8_lossy(&body)));
         } else {
             self.print_report(&render(&response));
         }
@@ -207,7 +207,7 @@ impl AdminEndpoint {
 
     /// Prints a report. The commands that it suggests may come from the server, which does not know the alias.
     pub fn print_report(&self, text: &str) {
-        print(text);
+        print_or_exit(text);
         if let Some(alias) = self.alias().filter(|_| text.contains("`cairn ")) {
             errln!("cairn: to reach this cluster, add `--alias {alias}` to the suggested commands");
         }
@@ -221,7 +221,7 @@ impl AdminEndpoint {
     /// Like [`Self::call`], but returns the response as soon as it begins. Its body may go on for any time.
     pub async fn call_streaming<R>(&self, call: AdminCall<R>) -> Result<reqwest::Response> {
         const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
-        let store = self.connect()?;
+        let store = self.create_client()?;
         let request = RawRequest::from(call.request);
         let timeout = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
         let response =
@@ -234,20 +234,20 @@ impl AdminEndpoint {
     ///
     /// # Errors
     /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
-    pub fn connect(&self) -> Result<RemoteStore> {
+    pub fn create_client(&self) -> Result<RemoteStore> {
         let name = &self.url;
         let mut connection = self.connection.clone();
         let keys = match (self.keys.clone(), container_server()) {
             (Some(keys), _) => keys.pair,
-            (None, Some(server)) if server.is_at(&parse_url(name)?) => {
+            (None, Some(server)) if server.is_at(&parse_http_url(name)?) => {
                 connection.ca = connection.ca.or_else(|| server.certificate.clone());
                 (server.keys)()?
             }
-            (None, Some(server)) => admin_credentials()
+            (None, Some(server)) => admin_keys_from_env()
                 .with_context(|| format!("this container's keys are used only for {}", server.url))?,
-            (None, None) => admin_credentials()?,
+            (None, None) => admin_keys_from_env()?,
         };
-        let base = parse_url(name)?;
+        let base = parse_http_url(name)?;
         ensure!(
             base.username().is_empty() && base.password().is_none(),
             "invalid endpoint: it must not include credentials"
@@ -274,7 +274,7 @@ impl AdminEndpoint {
             ensure!(!has_empty_name, "a name or id is empty");
             let store = match self.store.0.get() {
                 Some(store) => store,
-                None => self.connect().map(|store| self.store.0.get_or_init(|| store))?,
+                None => self.create_client().map(|store| self.store.0.get_or_init(|| store))?,
             };
             let exchange = async {
                 let response = store.send_raw(&request, timeout, self.region.is_none()).await?;
@@ -286,7 +286,7 @@ impl AdminEndpoint {
 }
 
 fn decode_response<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
-    call::decode_body(body)
+    call::parse_json_body(body)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?")
 }
 
@@ -302,7 +302,7 @@ pub fn is_response_timeout(error: &Error) -> bool {
 /// # Errors
 /// The endpoint does not respond in time (five seconds by default), is untrusted, or reports that it is unhealthy.
 pub async fn check_health(url: &str, connection: &ConnectOptions) -> Result<()> {
-    let url = parse_url(url)?;
+    let url = parse_http_url(url)?;
     let timeout = connection.timeout.map_or(HEALTH_TIMEOUT, Into::into);
     let client = build_http_client(&url, connection)?;
     let response = client.get(url.clone()).timeout(timeout).send().await;
@@ -331,7 +331,7 @@ pub async fn ensure_healthy(url: &str, mut response: reqwest::Response) -> Resul
 ///
 /// # Errors
 /// `text` is not an HTTP or HTTPS URL.
-pub fn parse_url(text: &str) -> Result<Url> {
+pub fn parse_http_url(text: &str) -> Result<Url> {
     let url: Url = text.parse().with_context(|| format!("{text} is not a URL"))?;
     let is_http_url = matches!(url.scheme(), "http" | "https") && url.has_host();
     ensure!(is_http_url, "{text} is not a URL that begins with http:// or https://");
@@ -407,7 +407,7 @@ mod tests {
     #[test]
     fn an_endpoint_must_be_an_http_url() {
         for text in ["127.0.0.1:9000", "localhost:9000", "ftp://host/", "http://", ""] {
-            assert!(parse_url(text).is_err(), "{text}");
+            assert!(parse_http_url(text).is_err(), "{text}");
         }
     }
 }

@@ -16,7 +16,7 @@ pub struct RestoreVersionBatch {
 
 impl RestoreVersionBatch {
     /// Adds the versions of one key, and returns the batch if it is now full.
-    pub fn push(&mut self, versions: Vec<RestoreVersion>) -> Result<Option<Self>> {
+    pub fn push_and_take_if_full(&mut self, versions: Vec<RestoreVersion>) -> Result<Option<Self>> {
         self.encoded_len += wire::encode_request(&versions)?.len();
         self.versions.extend(versions);
         let is_full = self.encoded_len >= FULL_BATCH_LEN || self.versions.len() >= MAX_KEYS_PER_STEP / 2;

@@ -132,12 +132,12 @@ impl<'a> BucketRestorer<'a> {
             }
             after = Some(last);
         }
-        self.set_versioning(self.source.versioning == Versioning::Enabled, &mut versioning_state).await?;
+        self.set_versioning_if_needed(self.source.versioning == Versioning::Enabled, &mut versioning_state).await?;
         Ok(self.faults.take())
     }
 
     /// `versioning_state` is the state that this run has set, if any.
-    async fn set_versioning(&self, enabled: bool, versioning_state: &mut Option<bool>) -> Result<()> {
+    async fn set_versioning_if_needed(&self, enabled: bool, versioning_state: &mut Option<bool>) -> Result<()> {
         if self.source.versioning != Versioning::Unversioned && versioning_state.replace(enabled) != Some(enabled) {
             self.send_step::<()>(BucketRestoreStep::SetVersioning { enabled }).await?;
         }
@@ -161,7 +161,7 @@ impl<'a> BucketRestorer<'a> {
             if intact_keys.iter().all(|(key, existing)| key.versions_to_write(phase, *existing).is_empty()) {
                 continue;
             }
-            self.set_versioning(phase != VersionWritePhase::Null, versioning_state).await?;
+            self.set_versioning_if_needed(phase != VersionWritePhase::Null, versioning_state).await?;
             let mut batch = RestoreVersionBatch::default();
             let mut large_keys = Vec::new();
             for (key, existing) in std::mem::take(&mut intact_keys) {
@@ -169,7 +169,7 @@ impl<'a> BucketRestorer<'a> {
                     large_keys.push((key, existing));
                     continue;
                 };
-                if let Some(full_batch) = batch.push(versions)? {
+                if let Some(full_batch) = batch.push_and_take_if_full(versions)? {
                     self.send_batch(full_batch).await?;
                 }
                 intact_keys.push((key, existing));

@@ -45,7 +45,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
     // Not retried, so that a wrong endpoint or key is reported at once.
     let workers = arguments.worker_count(endpoint.call(routes::status()).await?.disks.len());
     let index = arguments.choose_backup(repository).await?;
-    let source = BackupBucket::open(repository, &index, old_name).await?;
+    let source = BackupBucket::unpack_from_backup(repository, &index, old_name).await?;
     let settings = plan_settings(&source, name, arguments.keep_lifecycle)?;
     let totals = BucketRestoreTotals::new();
     let fault_heading = format!("keys whose data is damaged or missing in backup {}", index.name);
@@ -56,7 +56,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
         let mut restorer = BucketRestorer::new(arguments, name, restore_run, repository, &source, &totals, workers);
         let faults = Box::pin(restorer.copy_all()).await?;
         if !arguments.allow_missing {
-            faults.ensure_none(
+            faults.fail_if_any(
                 &fault_heading,
                 "All other keys are restored, and the bucket is still closed. Repair the repository and repeat the \
                  restore, or repeat it with --allow-missing to finish without that data.",

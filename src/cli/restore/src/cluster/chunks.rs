@@ -15,7 +15,7 @@ use cairn_cli_common::errln;
 use cairn_gateway_admin_types::backup::RestoreCheckPage;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_data::{DataPath, DataSettings};
-use cairn_gateway_maintenance::restore::cluster::{check_chunks, end_restore};
+use cairn_gateway_maintenance::restore::cluster::{clear_unfinished_restore, fsck_chunk_page};
 use cairn_gateway_maintenance::restore::offline::http_status_of_error;
 use cairn_storage::client::Client;
 use cairn_storage::types::{ChunkId, GroupId};
@@ -153,7 +153,7 @@ impl<'a> ChunkRestoreTarget<'a> {
         }
         let result = match self {
             Self::Local(client, _) => {
-                retry_transient(local_status_for_retry, || end_restore(client).err_into::<Error>()).await
+                retry_transient(local_status_for_retry, || clear_unfinished_restore(client).err_into::<Error>()).await
             }
             Self::Remote(endpoint) => {
                 retry_transient(api::status_for_retry, || endpoint.call(routes::end_restore())).await.map(drop)
@@ -187,7 +187,7 @@ impl<'a> ChunkRestoreTarget<'a> {
         match self {
             Self::Local(client, _) => {
                 retry_transient(local_status_for_retry, || {
-                    check_chunks(client, group, after, repair).err_into::<Error>()
+                    fsck_chunk_page(client, group, after, repair).err_into::<Error>()
                 })
                 .await
             }

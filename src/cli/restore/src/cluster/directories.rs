@@ -68,7 +68,7 @@ pub struct RestoreDirectories {
 
 /// Checks, without writing, that a restore may use the directories.
 pub fn check_usable(paths: &[PathBuf]) -> Result<()> {
-    // `RestoreDirectories::claim` decides whether the unmarked ones belong to a restore that only had to remove its markers.
+    // `RestoreDirectories::lock_and_resume_or_wipe` decides whether the unmarked ones belong to a restore that only had to remove its markers.
     if paths
         .iter()
         .any(|path| matches!(read_marker(path), Some(RestoreMarker { stage: RestoreStage::Complete(_), .. })))
@@ -81,7 +81,7 @@ pub fn check_usable(paths: &[PathBuf]) -> Result<()> {
 impl RestoreDirectories {
     /// Creates, locks and marks the directories. Returns the stage of an earlier run with the same `plan` and
     /// directories. After any other, they are emptied.
-    pub fn claim(paths: Vec<PathBuf>, plan: &str) -> Result<(Self, RestoreStage)> {
+    pub fn lock_and_resume_or_wipe(paths: Vec<PathBuf>, plan: &str) -> Result<(Self, RestoreStage)> {
         let mut locks = Vec::new();
         let mut resolved = Vec::new();
         for path in &paths {
@@ -155,7 +155,7 @@ fn has_marker(path: &Path) -> bool {
 }
 
 fn read_marker(path: &Path) -> Option<RestoreMarker> {
-    let file = TextFile::open(&path.join(RESTORING_FILE), MAX_MARKER_LEN).ok()?;
+    let file = TextFile::read_bounded(&path.join(RESTORING_FILE), MAX_MARKER_LEN).ok()?;
     serde_json::from_slice::<RestoreMarker>(file.bytes()).ok().filter(|marker| marker.format == MARKER_FORMAT)
 }
 
@@ -192,7 +192,7 @@ mod tests {
     fn interrupted_restore(stage: RestoreStage) -> (tempfile::TempDir, Vec<PathBuf>) {
         let parent = tempfile::tempdir().unwrap();
         let paths = vec![parent.path().join("a"), parent.path().join("b")];
-        let (directories, _) = RestoreDirectories::claim(paths.clone(), "plan").unwrap();
+        let (directories, _) = RestoreDirectories::lock_and_resume_or_wipe(paths.clone(), "plan").unwrap();
         claim_directories(&paths, FirstStartMode::Cluster { groups: 1 }).unwrap();
         directories.record_stage(stage).unwrap();
         (parent, paths)
@@ -200,7 +200,7 @@ mod tests {
 
     fn claim_again(paths: &[PathBuf], plan: &str) -> Result<RestoreStage> {
         check_usable(paths)?;
-        Ok(RestoreDirectories::claim(paths.to_vec(), plan)?.1)
+        Ok(RestoreDirectories::lock_and_resume_or_wipe(paths.to_vec(), plan)?.1)
     }
 
     #[test]
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn two_restores_cannot_share_a_directory() {
         let (_parent, paths) = interrupted_restore(RestoreStage::Started);
-        let _first = RestoreDirectories::claim(paths.clone(), "plan").unwrap();
+        let _first = RestoreDirectories::lock_and_resume_or_wipe(paths.clone(), "plan").unwrap();
         assert!(claim_again(&paths[1..], "plan").unwrap_err().to_string().contains("in use"));
     }
 }

@@ -44,14 +44,14 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ne
     let options = node_options(&index, arguments, &new_node)?;
     let paths = new_node.directories.clone();
     run_blocking(move || directories::check_usable(&paths)).await?;
-    let damage = Box::pin(BackupDamage::find(repository, &index, CheckDepth::Presence)).await?;
+    let damage = Box::pin(BackupDamage::check_backup(repository, &index, CheckDepth::Presence)).await?;
     if !arguments.allow_missing {
-        report_losses(repository, &index, &damage, arguments).await?;
+        warn_or_fail_on_losses(repository, &index, &damage, arguments).await?;
     }
 
     let paths = new_node.directories.clone();
     let plan = describe_plan(&index, arguments, &damage);
-    let (directories, stage) = run_blocking(move || RestoreDirectories::claim(paths, &plan)).await?;
+    let (directories, stage) = run_blocking(move || RestoreDirectories::lock_and_resume_or_wipe(paths, &plan)).await?;
     let summary = match stage {
         RestoreStage::Complete(summary) => summary,
         stage => {
@@ -100,7 +100,7 @@ fn node_options(index: &BackupIndex, arguments: &RestoreArgs, new_node: &NewNode
 
 /// Names the data that cannot be restored, in a warning with `--allow-missing` and otherwise in an error. Returns the
 /// number of entries.
-async fn report_losses(
+async fn warn_or_fail_on_losses(
     repository: &Repository,
     index: &BackupIndex,
     damage: &BackupDamage,
@@ -126,7 +126,7 @@ async fn report_losses(
     } else {
         let advice = "To restore all the rest, add --allow-missing. Otherwise repair the repository from a copy, or \
                       choose another backup with --backup.";
-        losses.ensure_none(&heading, &format!("{list_advice}\n{advice}"))?;
+        losses.fail_if_any(&heading, &format!("{list_advice}\n{advice}"))?;
     }
     Ok(losses.count())
 }
@@ -197,7 +197,7 @@ async fn restore_into_node(
         let totals = Box::pin(target.restore_chunks(&groups, repository, index, workers, &mut damage)).await?;
         (summary.chunks, needs_audit) = (totals.complete, totals.needs_audit);
     }
-    summary.not_restored = report_losses(repository, index, &damage, arguments).await?;
+    summary.not_restored = warn_or_fail_on_losses(repository, index, &damage, arguments).await?;
     if !summary.metadata_only {
         target.finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
     }

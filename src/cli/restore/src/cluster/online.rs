@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::contents::BackupDamage;
 use cairn_cli_backup::repository::Repository;
-use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::{errln, json::print_json_or_text, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::HealthReport;
@@ -16,7 +16,7 @@ use cairn_storage::types::StorageForm;
 use serde_json::json;
 
 use super::chunks::{ChunkRestoreTarget, ChunkRestoreTotals};
-use super::{report_losses, warn_if_still_held};
+use super::{warn_if_still_held, warn_or_fail_on_losses};
 use crate::api;
 use crate::arguments::RestoreArgs;
 
@@ -37,7 +37,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     }
     // The first step may have used another repository, other credentials or an older release.
     repository.hold_backup_or_warn(&index.name, &status.cluster).await?;
-    let groups = api::metadata_groups(endpoint, &status)?;
+    let groups = api::require_metadata_groups(endpoint, &status)?;
     ensure!(
         arguments.redundancy.is_none_or(|form| form.to_string() == status.redundancy)
             && arguments.failures.is_none_or(|failures| failures == status.failures),
@@ -46,7 +46,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
         status.redundancy,
         status.failures
     );
-    ensure_chunks_fit(&status, index.chunk_bytes, &endpoint.command_flags())?;
+    ensure_chunks_fit(&status, index.chunk_bytes, &endpoint.flags_for_suggested_command())?;
 
     let workers = arguments.worker_count(status.disks.len());
     let mut damage = BackupDamage::default();
@@ -54,7 +54,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
         ChunkRestoreTarget::Remote(endpoint).restore_chunks(&groups, repository, &index, workers, &mut damage),
     )
     .await?;
-    report_losses(repository, &index, &damage, arguments).await?;
+    warn_or_fail_on_losses(repository, &index, &damage, arguments).await?;
     let lost = ChunkRestoreTarget::Remote(endpoint)
         .finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty())
         .await?;
@@ -77,10 +77,12 @@ pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
     let status = endpoint.call(routes::status()).await?;
     let backup = fetch_awaited_backup(arguments, &status).await?;
     if needs_confirmation(arguments.objects.yes) {
-        confirm_async(format!("This ends the restore of backup {backup} for good. Missing chunks count as lost."))
-            .await?;
+        require_typed_yes_async(format!(
+            "This ends the restore of backup {backup} for good. Missing chunks count as lost."
+        ))
+        .await?;
     }
-    let groups = api::metadata_groups(endpoint, &status)?;
+    let groups = api::require_metadata_groups(endpoint, &status)?;
     let is_complete = false;
     let accepts_loss = true;
     let lost = ChunkRestoreTarget::Remote(endpoint).finish_restore(&groups, is_complete, accepts_loss).await?;
@@ -88,15 +90,15 @@ pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
         outln!("Abandoned the restore of backup {backup}, with {} missing.", format_count(lost, "chunk"));
         outln!(
             "`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.",
-            endpoint.command_flags()
+            endpoint.flags_for_suggested_command()
         );
     });
-    release_hold(arguments, &status).await;
+    release_backup_hold_or_warn(arguments, &status).await;
     Ok(())
 }
 
 /// Lets the repository prune the backup that the cluster has awaited. A failure is only a warning.
-async fn release_hold(arguments: &RestoreArgs, status: &HealthReport) {
+async fn release_backup_hold_or_warn(arguments: &RestoreArgs, status: &HealthReport) {
     let release = async {
         Repository::open(&arguments.source, &arguments.repository).await?.release_holds(&status.cluster).await
     };
@@ -109,7 +111,7 @@ async fn fetch_awaited_backup(arguments: &RestoreArgs, status: &HealthReport) ->
     let endpoint = &arguments.endpoint;
     let backup = endpoint.call(routes::backups()).await?.restoring;
     if backup.is_none() {
-        release_hold(arguments, status).await;
+        release_backup_hold_or_warn(arguments, status).await;
     }
     backup.with_context(|| {
         format!(

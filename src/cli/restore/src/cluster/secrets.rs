@@ -29,7 +29,7 @@ pub async fn reseal(node: &Node, index: &BackupIndex, allows_locked: bool, locke
          same master keys and CAIRN_CLUSTER_SECRET, or empty the directories to start over"
     );
     if !allows_locked {
-        locked.ensure_none(
+        locked.fail_if_any(
             "secrets in the backup that are encrypted under a master key that was not given",
             "Pass the old cluster's master keys with --master-key-file, --master-key-command or CAIRN_MASTER_KEY. If \
              they are lost, --allow-locked-keys restores everything else.",

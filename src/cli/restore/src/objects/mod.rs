@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::progress::ByteProgress;
 use cairn_cli_backup::repository::{BackupIndex, Repository};
-use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::scope::KeyOrFolder;
 use cairn_cli_common::terminal::escape_for_terminal;
 use cairn_cli_common::{errln, json::print_json_or_text, outln};
@@ -41,7 +41,7 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
         Some(id) => VersionSelector::Id(id.parse().ok().with_context(|| format!("{id} is not a version id"))?),
     };
     let index = arguments.choose_backup(repository).await?;
-    let source = BackupBucket::open(repository, &index, name).await?;
+    let source = BackupBucket::unpack_from_backup(repository, &index, name).await?;
     let scope = resolve_scope(&source, &index, arguments, selector)?;
     let keys = build_object_keys(&source, &index, keys)?;
     let progress = ByteProgress::new("Restoring", None);
@@ -68,11 +68,11 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
         writes: false,
     };
     let mut totals = check_pass.run().await?;
-    ensure_possible(&totals, &target, arguments)?;
+    reject_unapproved_problems(&totals, &target, arguments)?;
     if !options.dry_run {
         let may_replace = totals.replaced.count() > 0;
         if may_replace && needs_confirmation(options.yes) {
-            confirm_async(format!("This restores {}.", describe_totals(&totals, &target, &index))).await?;
+            require_typed_yes_async(format!("This restores {}.", describe_totals(&totals, &target, &index))).await?;
         }
         let result = ObjectRestorePass { may_replace, writes: true, ..check_pass }.run().await;
         totals = result.context("the restore stopped; repeat it with --skip-existing or --overwrite")?;
@@ -130,15 +130,19 @@ async fn print_object(reader: &BackupObjectReader<'_>, scope: &KeyOrFolder, argu
 }
 
 /// Refuses a restore whose first pass found anything that the operator has not agreed to.
-fn ensure_possible(totals: &ObjectRestoreTotals, target: &ObjectRestoreTarget, arguments: &RestoreArgs) -> Result<()> {
-    totals.failed.ensure_none(&format!("objects that cannot be checked in {target}"), "Nothing was changed.")?;
+fn reject_unapproved_problems(
+    totals: &ObjectRestoreTotals,
+    target: &ObjectRestoreTarget,
+    arguments: &RestoreArgs,
+) -> Result<()> {
+    totals.failed.fail_if_any(&format!("objects that cannot be checked in {target}"), "Nothing was changed.")?;
     if !arguments.allow_missing {
         let advice = "Nothing was changed. To restore all the rest, add --allow-missing.";
-        totals.missing.ensure_none("objects that cannot be restored", advice)?;
+        totals.missing.fail_if_any("objects that cannot be restored", advice)?;
     }
     if !arguments.objects.overwrite {
         let advice = "Nothing was changed. Keep them with --skip-existing, or replace them with --overwrite.";
-        totals.replaced.ensure_none(&format!("objects that already exist in {target}"), advice)?;
+        totals.replaced.fail_if_any(&format!("objects that already exist in {target}"), advice)?;
     }
     Ok(())
 }
@@ -189,7 +193,7 @@ fn report_totals(
         .missing
         .warn_if_any("objects that cannot be restored", "An earlier backup may have them; choose it with --backup.");
     let advice = "Remove the cause, and repeat the restore with --skip-existing or --overwrite.";
-    totals.failed.ensure_none("objects that could not be written", advice)?;
+    totals.failed.fail_if_any("objects that could not be written", advice)?;
     if totals.missing.count() > 0 {
         ensure!(totals.restored + totals.skipped > 0, "none of the selected objects can be restored");
         ensure!(arguments.allow_missing, "the restore is incomplete");

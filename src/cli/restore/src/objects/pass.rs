@@ -67,20 +67,21 @@ impl ObjectRestorePass<'_> {
     pub async fn run(&self) -> Result<ObjectRestoreTotals> {
         let mut totals = ObjectRestoreTotals::default();
         match self.scope {
-            KeyOrFolder::Key(key) => self.process_keys(vec![key.clone()], &mut totals).await?,
+            KeyOrFolder::Key(key) => self.check_or_restore_keys(vec![key.clone()], &mut totals).await?,
             KeyOrFolder::Folder(prefix) => {
                 let mut listing = self.reader.source.list(prefix);
                 while let Some(page) = listing.next_page().await? {
                     let key = |entry| if let VersionEntry::Version { key, .. } = entry { Some(key) } else { None };
-                    self.process_keys(page.into_iter().filter_map(key).collect(), &mut totals).await?;
+                    self.check_or_restore_keys(page.into_iter().filter_map(key).collect(), &mut totals).await?;
                 }
             }
         }
         Ok(totals)
     }
 
-    async fn process_keys(&self, keys: Vec<String>, totals: &mut ObjectRestoreTotals) -> Result<()> {
-        let visits = stream::iter(&keys).map(|key| async move { (key, Box::pin(self.process_key(key)).await) });
+    async fn check_or_restore_keys(&self, keys: Vec<String>, totals: &mut ObjectRestoreTotals) -> Result<()> {
+        let visits =
+            stream::iter(&keys).map(|key| async move { (key, Box::pin(self.check_or_restore_key(key)).await) });
         let mut visits = visits.buffer_unordered(CONCURRENT_OBJECTS);
         while let Some((key, outcome)) = visits.next().await {
             let name = format!("key {key:?}");
@@ -106,7 +107,7 @@ impl ObjectRestorePass<'_> {
         Ok(())
     }
 
-    async fn process_key(&self, key: &str) -> Result<ObjectRestoreOutcome> {
+    async fn check_or_restore_key(&self, key: &str) -> Result<ObjectRestoreOutcome> {
         let is_in_bucket = match self.target {
             ObjectRestoreTarget::Bucket(bucket) => bucket.has_object(key).await?,
             ObjectRestoreTarget::Directory(_) => false,

@@ -33,7 +33,7 @@ pub struct RestoreBucketClient {
 impl RestoreBucketClient {
     /// Checks that the bucket exists, and that it belongs to `owner` if one is given.
     pub async fn connect(endpoint: &AdminEndpoint, name: &str, owner: Option<UserId>) -> Result<Self> {
-        let bucket = Self { store: endpoint.connect()?, name: name.to_owned() };
+        let bucket = Self { store: endpoint.create_client()?, name: name.to_owned() };
         let request = RemoteRequest { query: vec![("acl", String::new())], ..bucket.build_request(Method::GET, "") };
         let acl = bucket.store.fetch_document(&request).await.map_err(|error| {
             let advice = match error_status(&error) {
@@ -55,7 +55,9 @@ impl RestoreBucketClient {
     }
 
     pub async fn has_object(&self, key: &str) -> Result<bool> {
-        let Err(error) = self.store.send(&self.build_request(Method::HEAD, key), b"").await else { return Ok(true) };
+        let Err(error) = self.store.send_with_retries(&self.build_request(Method::HEAD, key), b"").await else {
+            return Ok(true);
+        };
         match error_status(&error) {
             Some(StatusCode::NOT_FOUND) => Ok(false),
             // The response for an SSE-C object without its key.
@@ -82,8 +84,10 @@ impl RestoreBucketClient {
             return Box::pin(self.write_parts(reader, object, parts, headers, condition)).await;
         }
         if let Some(stored) = record.checksum.as_ref().filter(|_| record.etag.parts.is_none()) {
-            headers
-                .insert(checksum::header_name(stored.algorithm), checksum::encode_checksum(stored, None).try_into()?);
+            headers.insert(
+                checksum::header_name(stored.algorithm),
+                checksum::format_checksum_base64(stored, None).try_into()?,
+            );
         }
         headers.extend(condition);
         let request = RemoteRequest { headers, ..self.build_request(Method::PUT, &object.key) };
@@ -101,7 +105,7 @@ impl RestoreBucketClient {
         let query = vec![("uploads", String::new())];
         let response = self
             .store
-            .send(&RemoteRequest { query, headers, ..self.build_request(Method::POST, &object.key) }, b"")
+            .send_with_retries(&RemoteRequest { query, headers, ..self.build_request(Method::POST, &object.key) }, b"")
             .await?;
         let id = read_xml_field(response, "InitiateMultipartUploadResult", "UploadId").await?;
         let upload_request =
@@ -119,14 +123,14 @@ impl RestoreBucketClient {
             let request = RemoteRequest { headers: condition, ..upload_request(Method::POST) };
             // A slow completion gets status 200 before it finishes, so the body may still be an error.
             read_xml_field(
-                self.store.send(&request, document.as_bytes()).await?,
+                self.store.send_with_retries(&request, document.as_bytes()).await?,
                 "CompleteMultipartUploadResult",
                 "ETag",
             )
             .await
         };
         let Err(error) = upload.await else { return Ok(()) };
-        match self.store.send(&upload_request(Method::DELETE), b"").await {
+        match self.store.send_with_retries(&upload_request(Method::DELETE), b"").await {
             Ok(_) => Err(error),
             Err(_) => Err(error.context(format!("upload {id} failed, and could not be aborted"))),
         }
@@ -209,7 +213,11 @@ fn split_into_parts(
 async fn read_xml_field(response: Response, root: &str, element: &str) -> Result<String> {
     let mut value = None;
     for_each_xml_child(&read_short_body(response).await?, root, |name, reader| {
-        if name == element { reader.read_text().map(|text| value = Some(text)) } else { reader.skip_element() }
+        if name == element {
+            reader.read_text_and_leave().map(|text| value = Some(text))
+        } else {
+            reader.skip_element()
+        }
     })?;
     value.with_context(|| format!("the response has no {element}"))
 }
@@ -217,8 +225,12 @@ async fn read_xml_field(response: Response, root: &str, element: &str) -> Result
 fn parse_acl_owner(acl: &[u8]) -> Result<String> {
     let mut id = None;
     for_each_xml_child(acl, "AccessControlPolicy", |parent, reader| {
-        while let Some(name) = reader.next_child()? {
-            if parent == "Owner" && name == "ID" { id = Some(reader.read_text()?) } else { reader.skip_element()? }
+        while let Some(name) = reader.enter_next_child()? {
+            if parent == "Owner" && name == "ID" {
+                id = Some(reader.read_text_and_leave()?)
+            } else {
+                reader.skip_element()?
+            }
         }
         Ok(())
     })?;

@@ -43,7 +43,7 @@ impl ResourceUsage {
         Ok(Some(cost))
     }
 
-    pub fn since(&self, before: &Self) -> Self {
+    pub fn growth_since(&self, before: &Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
             resident_bytes: self.resident_bytes,

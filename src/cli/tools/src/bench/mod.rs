@@ -77,7 +77,7 @@ async fn run_unboxed(args: BenchArgs) -> Result<()> {
         )?);
     }
     ensure!(args.size.iter().all(|size| *size <= ByteSize::gib(5)), "--size must be at most 5GiB");
-    let store = Arc::new(args.endpoint.connect()?.with_session_token(args.endpoint.session_token()));
+    let store = Arc::new(args.endpoint.create_client()?.with_session_token(args.endpoint.session_token()));
     // List the buckets to learn the region. Ignore errors, because a user who may not list buckets may still use one.
     drop(store.list_bucket_names().await);
     let name = format!("cairn-bench-{:016x}", rand::random::<u64>());
@@ -86,11 +86,11 @@ async fn run_unboxed(args: BenchArgs) -> Result<()> {
     }
     let bucket_request = |method| RemoteRequest { method, bucket: &name, ..RemoteRequest::default() };
     store
-        .send(&bucket_request(Method::PUT), b"")
+        .send_with_retries(&bucket_request(Method::PUT), b"")
         .await
         .context("cannot create a bucket; use --bucket to name an existing one")?;
     let bench_result = measure_all(&args, &store, &name, "bench").await;
-    let delete_result = store.send(&bucket_request(Method::DELETE), b"").await;
+    let delete_result = store.send_with_retries(&bucket_request(Method::DELETE), b"").await;
     if let Err(error) = delete_result {
         errln!("cairn: failed to remove the bucket {name}: {error}");
     }
@@ -122,7 +122,7 @@ async fn measure_all(args: &BenchArgs, store: &Arc<RemoteStore>, bucket: &str, p
             Ok(())
         };
         let leftover_message = || format!("benchmark objects were left behind in {bucket}/{prefix}");
-        let work = async { cases.await.and(objects.clean_up().await.with_context(leftover_message)) };
+        let work = async { cases.await.and(objects.delete_objects_and_uploads().await.with_context(leftover_message)) };
         let interrupted_twice = async {
             tokio::signal::ctrl_c().await?;
             objects.stop();
@@ -175,7 +175,7 @@ async fn measure_case(
     }
     let elapsed = started_at.elapsed();
     spinner.finish_and_clear();
-    let usage = ResourceUsage::measure(pids)?.zip(before).map(|(after, before)| after.since(&before));
+    let usage = ResourceUsage::measure(pids)?.zip(before).map(|(after, before)| after.growth_since(&before));
     Ok(tally.lock().to_measurement(case, elapsed, usage))
 }
 

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     /// Returns a one-second run whose operations took 1 ms, 2 ms, and so on.
-    fn run(operations: u64) -> BenchMeasurement {
+    fn sample_measurement(operations: u64) -> BenchMeasurement {
         let mut tally = BenchRecorder::new().unwrap();
         for ms in 1..=operations {
             tally.record(
@@ -209,15 +209,19 @@ mod tests {
 
     #[test]
     fn failures_are_counted_but_excluded_from_rates() {
-        let run = run(100);
+        let run = sample_measurement(100);
         assert_eq!((run.operations_per_second, run.mib_per_second, run.errors), (100.0, 100.0, 1));
         assert_eq!([run.p50_ms, run.p99_ms, run.p999_ms].map(f64::round), [50.0, 99.0, 100.0]);
     }
 
     #[test]
     fn runs_are_compared_by_their_medians() {
-        let table = render_comparison(&[run(10), run(900), run(20)], &[run(30), run(50)]).unwrap();
+        let table = render_comparison(
+            &[sample_measurement(10), sample_measurement(900), sample_measurement(20)],
+            &[sample_measurement(30), sample_measurement(50)],
+        )
+        .unwrap();
         assert!(table.ends_with("20.00     40.00      2.00      2.00         -         5"), "{table}");
-        assert!(render_comparison(&[run(1)], &[]).is_err());
+        assert!(render_comparison(&[sample_measurement(1)], &[]).is_err());
     }
 }

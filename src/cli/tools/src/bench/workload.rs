@@ -122,7 +122,7 @@ impl BenchObjects {
         if matches!(workload, Workload::Put | Workload::Multipart) {
             return Ok(());
         }
-        let put = |number| async move { self.put(&self.prepared_key(number)).await.map(drop) };
+        let put = |number| async move { self.put_random_object(&self.prepared_key(number)).await.map(drop) };
         let concurrency = if self.size > PART_LEN { 4 } else { 32 };
         let missing = 0..self.first_existing.swap(0, Relaxed).min(self.count);
         stream::iter(missing.take_while(|_| !self.is_stopped())).map(Ok).try_for_each_concurrent(concurrency, put).await
@@ -138,13 +138,13 @@ impl BenchObjects {
     }
 
     /// Deletes all objects under the prefix and aborts incomplete uploads. Retries after `SlowDown`.
-    pub async fn clean_up(&self) -> Result<()> {
+    pub async fn delete_objects_and_uploads(&self) -> Result<()> {
         let uploads = std::mem::take(&mut *self.uploads.lock());
         for (key, id) in uploads {
             // Ignore errors, because the upload may have been completed after all.
             drop(
                 self.store
-                    .send(
+                    .send_with_retries(
                         &RemoteRequest { query: vec![("uploadId", id)], ..self.build_request(Method::DELETE, &key) },
                         b"",
                     )
@@ -192,19 +192,19 @@ impl BenchObjects {
         let new_key = || format!("{}new/{:016x}", self.prefix, rand::random::<u64>());
         let mut get = self.build_request(Method::GET, &existing_key);
         Ok(Some(match workload {
-            Workload::Put => self.put(&new_key()).await?,
+            Workload::Put => self.put_random_object(&new_key()).await?,
             Workload::Multipart => Box::pin(self.put_multipart(&new_key())).await?,
-            Workload::ZipfMixed if rand::random_ratio(1, 100) => self.put(&existing_key).await?,
+            Workload::ZipfMixed if rand::random_ratio(1, 100) => self.put_random_object(&existing_key).await?,
             Workload::Get | Workload::Zipf | Workload::ZipfMixed => {
-                drain_body(self.store.send_bodiless_once(&get).await?, self.size).await?
+                drain_body_and_check_len(self.store.send_bodiless_once(&get).await?, self.size).await?
             }
-            Workload::Presigned => drain_body(self.store.send_presigned(&get).await?, self.size).await?,
+            Workload::Presigned => drain_body_and_check_len(self.store.send_presigned(&get).await?, self.size).await?,
             Workload::Range => {
                 let len = self.size.min(SLICE_LEN);
                 let first = random_range(0..=self.size - len);
                 let range = format!("bytes={first}-{}", (first + len).saturating_sub(1));
                 get.headers.insert(header::RANGE, HeaderValue::try_from(range)?);
-                drain_body(self.store.send_bodiless_once(&get).await?, len).await?
+                drain_body_and_check_len(self.store.send_bodiless_once(&get).await?, len).await?
             }
             Workload::Head => self.send_without_body(Method::HEAD, &existing_key).await?,
             Workload::Copy => self.copy(&existing_key, &new_key()).await?,
@@ -216,14 +216,14 @@ impl BenchObjects {
                 OperationCounts { keys: memmem::find_iter(&page, tag).count() as u64, ..OperationCounts::default() }
             }
             Workload::Mixed => match random_range(0..100) {
-                0..45 => drain_body(self.store.send_bodiless_once(&get).await?, self.size).await?,
+                0..45 => drain_body_and_check_len(self.store.send_bodiless_once(&get).await?, self.size).await?,
                 45..75 => self.send_without_body(Method::HEAD, &existing_key).await?,
                 90.. if let Some(key) = connection.uploaded_keys.pop() => {
                     self.send_without_body(Method::DELETE, &key).await?
                 }
                 _ => {
                     let key = new_key();
-                    self.put(&key).await.inspect(|_| connection.uploaded_keys.push(key.clone()))?
+                    self.put_random_object(&key).await.inspect(|_| connection.uploaded_keys.push(key.clone()))?
                 }
             },
             Workload::Delete => match self.claim_for_deletion(1).first() {
@@ -264,10 +264,10 @@ impl BenchObjects {
     }
 
     async fn send_without_body(&self, method: Method, key: &str) -> Result<OperationCounts> {
-        drain_body(self.store.send_bodiless_once(&self.build_request(method, key)).await?, 0).await
+        drain_body_and_check_len(self.store.send_bodiless_once(&self.build_request(method, key)).await?, 0).await
     }
 
-    async fn put(&self, key: &str) -> Result<OperationCounts> {
+    async fn put_random_object(&self, key: &str) -> Result<OperationCounts> {
         self.store
             .send_streaming(self.build_request(Method::PUT, key), self.size, self.random_body(self.size))
             .await?
@@ -279,14 +279,15 @@ impl BenchObjects {
     async fn copy(&self, source: &str, key: &str) -> Result<OperationCounts> {
         let mut request = self.build_request(Method::PUT, key);
         request.headers.insert("x-amz-copy-source", HeaderValue::try_from(format!("/{}/{source}", self.bucket))?);
-        self.send_xml(request, String::new(), "CopyObjectResult", "ETag").await?;
+        self.send_xml_and_read_field(request, String::new(), "CopyObjectResult", "ETag").await?;
         Ok(OperationCounts { keys: 1, bytes_read: 0, bytes_stored: self.size })
     }
 
     async fn put_multipart(&self, key: &str) -> Result<OperationCounts> {
         let request_with = |method, query| RemoteRequest { query, ..self.build_request(method, key) };
         let create = request_with(Method::POST, vec![("uploads", String::new())]);
-        let upload = self.send_xml(create, String::new(), "InitiateMultipartUploadResult", "UploadId").await?;
+        let upload =
+            self.send_xml_and_read_field(create, String::new(), "InitiateMultipartUploadResult", "UploadId").await?;
         let upload = ("uploadId", upload.context("the response has no upload ID")?);
         self.uploads.lock().insert(key.to_owned(), upload.1.clone());
         let mut parts = XmlDocument::new("CompleteMultipartUpload");
@@ -295,9 +296,9 @@ impl BenchObjects {
             let part = request_with(Method::PUT, vec![("partNumber", number.to_string()), upload.clone()]);
             let response = self.store.send_streaming(part, len, self.random_body(len)).await?;
             let etag = response.headers().get(header::ETAG).context("a part has no ETag")?.to_str()?;
-            parts.open("Part").display("PartNumber", number).text("ETag", etag).close();
+            parts.open("Part").display_element("PartNumber", number).text_element("ETag", etag).close();
         }
-        self.send_xml(
+        self.send_xml_and_read_field(
             request_with(Method::POST, vec![upload]),
             parts.finish(),
             "CompleteMultipartUploadResult",
@@ -311,9 +312,9 @@ impl BenchObjects {
     async fn delete_many(&self, keys: &[String]) -> Result<OperationCounts> {
         let mut document = XmlDocument::new("Delete");
         for key in keys {
-            document.open("Object").text("Key", key).close();
+            document.open("Object").text_element("Key", key).close();
         }
-        document.text("Quiet", "true");
+        document.text_element("Quiet", "true");
         let text = document.finish();
         let query = vec![("delete", String::new())];
         let headers = content_md5_headers(text.as_bytes())?;
@@ -325,7 +326,7 @@ impl BenchObjects {
 
     /// Sends an XML document, and returns the text of the response's element `element`. Fails unless the response's root
     /// element is `root`, because S3 may send an error with a success status.
-    async fn send_xml(
+    async fn send_xml_and_read_field(
         &self,
         request: RemoteRequest<'_>,
         text: String,
@@ -335,7 +336,7 @@ impl BenchObjects {
         let response = self.store.send_streaming(request, text.len() as u64, text.into()).await?.bytes().await?;
         let mut value = None;
         for_each_xml_child(response.trim_ascii_start(), root, |name, reader| match name == element {
-            true => reader.read_text().map(|text| value = Some(text)),
+            true => reader.read_text_and_leave().map(|text| value = Some(text)),
             false => reader.skip_element(),
         })?;
         Ok(value)
@@ -378,7 +379,7 @@ fn sample_zipf(count: u64) -> u64 {
 }
 
 /// Reads and discards a response body, and checks that it has `len` bytes.
-async fn drain_body(mut response: Response, len: u64) -> Result<OperationCounts> {
+async fn drain_body_and_check_len(mut response: Response, len: u64) -> Result<OperationCounts> {
     let mut bytes_read = 0;
     while let Some(slice) = response.chunk().await? {
         bytes_read += slice.len() as u64;

@@ -54,7 +54,7 @@ pub struct VersionAttributes {
 impl VersionAttributes {
     /// Removes the retention and the legal hold, for a target bucket without Object Lock. Returns descriptions of those
     /// that were set.
-    pub fn drop_locks(&mut self) -> Vec<String> {
+    pub fn remove_and_describe_locks(&mut self) -> Vec<String> {
         let retention = self.retention.take().map(|retention| format!("the {} retention", retention.mode()));
         let legal_hold = std::mem::take(&mut self.legal_hold).then(|| "the legal hold".to_owned());
         retention.into_iter().chain(legal_hold).collect()
@@ -169,7 +169,10 @@ impl<'a> VersionRef<'a> {
     async fn fetch_attributes(self, trusts_tag_count: bool) -> Result<VersionAttributes> {
         let head = self
             .store
-            .send(&RemoteRequest { headers: checksum_mode_headers(), ..self.build_request(Method::HEAD, None) }, b"")
+            .send_with_retries(
+                &RemoteRequest { headers: checksum_mode_headers(), ..self.build_request(Method::HEAD, None) },
+                b"",
+            )
             .await?;
         Box::pin(self.read_attributes(head.headers(), trusts_tag_count)).await
     }
@@ -181,12 +184,12 @@ impl<'a> VersionRef<'a> {
             tagging => tagging.context("cannot read the tags, which needs s3:GetObjectTagging")?,
         };
         for_each_xml_child(&tagging, "Tagging", |_, reader| {
-            while reader.next_child()?.is_some() {
+            while reader.enter_next_child()?.is_some() {
                 let mut name = String::new();
                 let mut value = String::new();
-                while let Some(element) = reader.next_child()? {
+                while let Some(element) = reader.enter_next_child()? {
                     let text = if element == "Key" { &mut name } else { &mut value };
-                    *text = reader.read_text()?;
+                    *text = reader.read_text_and_leave()?;
                 }
                 tags.insert(name, value);
             }
@@ -202,14 +205,14 @@ impl<'a> VersionRef<'a> {
             let mut document = XmlDocument::new("Tagging");
             document.open("TagSet");
             for (name, value) in &desired.tags {
-                document.open("Tag").text("Key", name).text("Value", value).close();
+                document.open("Tag").text_element("Key", name).text_element("Value", value).close();
             }
             document.close();
             self.put_subresource("tagging", document).await?;
         }
         if current.legal_hold != desired.legal_hold {
             let mut document = XmlDocument::new("LegalHold");
-            document.text("Status", if desired.legal_hold { "ON" } else { "OFF" });
+            document.text_element("Status", if desired.legal_hold { "ON" } else { "OFF" });
             self.put_subresource("legal-hold", document).await?;
         }
         if current.retention != desired.retention {
@@ -222,7 +225,9 @@ impl<'a> VersionRef<'a> {
     pub async fn put_retention(self, retention: Option<ImportedRetention>) -> Result<()> {
         let mut document = XmlDocument::new("Retention");
         if let Some(retention) = retention {
-            document.text("Mode", retention.mode()).text("RetainUntilDate", &retention.until.format(&Rfc3339)?);
+            document
+                .text_element("Mode", retention.mode())
+                .text_element("RetainUntilDate", &retention.until.format(&Rfc3339)?);
         }
         self.put_subresource("retention", document).await
     }
@@ -234,7 +239,10 @@ impl<'a> VersionRef<'a> {
             headers.insert("x-amz-bypass-governance-retention", HeaderValue::from_static("true"));
         }
         self.store
-            .send(&RemoteRequest { headers, ..self.build_request(Method::PUT, Some(subresource)) }, body.as_bytes())
+            .send_with_retries(
+                &RemoteRequest { headers, ..self.build_request(Method::PUT, Some(subresource)) },
+                body.as_bytes(),
+            )
             .await?;
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, format_count};
+use cairn_cli_common::confirm::{format_count, require_typed_yes};
 
 use super::ImportTotals;
 
@@ -28,5 +28,5 @@ pub(super) fn confirm_if_destructive(preview: &ImportTotals, target: &str, overw
     if failed > 0 {
         warning += &format!(" The totals may be too low, because of {}.", format_count(failed, "error"));
     }
-    confirm(&(warning + " --dry-run lists the changes."))
+    require_typed_yes(&(warning + " --dry-run lists the changes."))
 }

@@ -131,7 +131,7 @@ impl BucketPair {
     ///
     /// # Errors
     /// A store rejects a request, or the copy does not match the bytes that were read.
-    pub async fn copy_version(
+    pub async fn copy_version_or_marker(
         &self,
         key: &str,
         version: &RemoteVersion,
@@ -147,7 +147,7 @@ impl BucketPair {
                 headers,
                 ..RemoteRequest::default()
             };
-            self.target.send(&request, b"").await?;
+            self.target.send_with_retries(&request, b"").await?;
             return Ok(OverwriteGuard::for_target_versions(&[]));
         }
         let parts = version.etag.split_once('-').and_then(|(_, count)| count.parse::<u32>().ok());
@@ -203,7 +203,7 @@ impl BucketPair {
     ) -> Result<Option<OverwriteGuard>> {
         let mut parts = self.fetch_source_parts(key, version, count).await;
         let head = RemoteRequest { method: Method::HEAD, ..self.source_get_request(key, version, &[], None) };
-        let head = self.source.send(&head, b"").await?;
+        let head = self.source.send_with_retries(&head, b"").await?;
         let prepared = self.prepare_copy(key, version, head.headers()).await?;
         let checksum = choose_upload_checksum(prepared.extras.checksum.as_ref(), &mut parts);
         let (create_response, class) = loop {
@@ -211,7 +211,7 @@ impl BucketPair {
             headers.extend(checksum.iter().flat_map(ImportedChecksum::upload_headers));
             let query = vec![("uploads", String::new())];
             let begin = RemoteRequest { method: Method::POST, bucket: &self.bucket, key, query, headers };
-            match self.target.send(&begin, b"").await {
+            match self.target.send_with_retries(&begin, b"").await {
                 Err(error) if self.record_if_class_rejected(&error, class.as_deref()) => {}
                 create_response => break (create_response?.bytes().await?, class),
             }
@@ -219,7 +219,7 @@ impl BucketPair {
         let mut upload_id = String::new();
         for_each_xml_child(&create_response, "InitiateMultipartUploadResult", |name, reader| {
             if name == "UploadId" {
-                upload_id = reader.read_text()?
+                upload_id = reader.read_text_and_leave()?
             } else {
                 reader.skip_element()?
             }
@@ -233,7 +233,7 @@ impl BucketPair {
             let query = vec![("uploadId", upload_id)];
             let abort =
                 RemoteRequest { method: Method::DELETE, bucket: &self.bucket, key, query, ..RemoteRequest::default() };
-            let _ = self.target.send(&abort, b"").await;
+            let _ = self.target.send_with_retries(&abort, b"").await;
         }
         let (guard, response) = result?;
         self.finish_copy(key, prepared, class, checksum, &response).await;
@@ -286,14 +286,14 @@ impl BucketPair {
         let document = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
         let query = vec![("uploadId", upload_id.to_owned())];
         let complete = RemoteRequest { method: Method::POST, bucket: &self.bucket, key, query, headers };
-        let completion = self.target.send(&complete, document.as_bytes()).await?;
+        let completion = self.target.send_with_retries(&complete, document.as_bytes()).await?;
         let response = completion.headers().clone();
         let completion = completion.bytes().await?;
         // A slow completion gets status 200 before it finishes, so the body may still be an error.
         let mut etag = String::new();
         for_each_xml_child(&completion, "CompleteMultipartUploadResult", |name, reader| {
             if name == "ETag" {
-                etag = reader.read_text()?
+                etag = reader.read_text_and_leave()?
             } else {
                 reader.skip_element()?
             }
@@ -321,7 +321,7 @@ impl BucketPair {
     /// Returns whether the target's current object has this version's ETag or, for a delete marker, does not exist.
     pub async fn is_current_in_target(&self, key: &str, version: &RemoteVersion) -> bool {
         let request = RemoteRequest { method: Method::HEAD, bucket: &self.bucket, key, ..RemoteRequest::default() };
-        match self.target.send(&request, b"").await {
+        match self.target.send_with_retries(&request, b"").await {
             Ok(head) => !version.is_marker && response_etag(&head) == version.etag,
             Err(error) => version.is_marker && s3_error_code(&error) == Some("404 Not Found"),
         }
@@ -332,7 +332,8 @@ impl BucketPair {
     /// # Errors
     /// The source's response is an error other than 404.
     pub async fn is_in_source(&self, key: &str) -> Result<bool> {
-        match self.source.send(&self.source_version(key, "").build_request(Method::HEAD, None), b"").await {
+        match self.source.send_with_retries(&self.source_version(key, "").build_request(Method::HEAD, None), b"").await
+        {
             // SeaweedFS also reports success for a plain directory, with no ETag or with the ETag of zero parts.
             Ok(head) if self.is_seaweedfs => {
                 Ok(!response_etag(&head).is_empty() && !response_etag(&head).ends_with("-0"))
@@ -349,7 +350,7 @@ impl BucketPair {
             let request = self.source_get_request(key, version, &[("partNumber", number.to_string())], None);
             // For a HEAD, SeaweedFS reports the length of the whole object. Use a GET and leave its body unread.
             let method = if self.is_seaweedfs { Method::GET } else { Method::HEAD };
-            let head = self.source.send(&RemoteRequest { method, ..request }, b"").await?;
+            let head = self.source.send_with_retries(&RemoteRequest { method, ..request }, b"").await?;
             let len = head.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
             let len = len.filter(|len| *len > 0).context("the source did not report the length of a part")?;
             Ok(SourcePart { len, checksum: ImportedChecksum::from_headers(head.headers()) })
@@ -393,7 +394,7 @@ impl BucketPair {
     /// writing the copy.
     async fn prepare_copy(&self, key: &str, version: &RemoteVersion, response: &HeaderMap) -> Result<PreparedCopy> {
         let mut attributes = Box::pin(self.source_version(key, &version.id).read_attributes(response, false)).await?;
-        let dropped_locks = if self.target_has_locks { Vec::new() } else { attributes.drop_locks() };
+        let dropped_locks = if self.target_has_locks { Vec::new() } else { attributes.remove_and_describe_locks() };
         let has_placeholder = self.avoids_default_retention && attributes.retention.is_none();
         if has_placeholder {
             let until = OffsetDateTime::now_utc().replace_nanosecond(0)? + PLACEHOLDER_RETENTION;
@@ -446,7 +447,7 @@ impl BucketPair {
         }
         let mut copy_extras = OptionalAttributes::from_headers(response);
         (copy_extras.storage_class, copy_extras.checksum) = (class, sum);
-        let missing = [prepared.dropped_locks, prepared.extras.missing_from(&copy_extras)].concat();
+        let missing = [prepared.dropped_locks, prepared.extras.describe_missing_from(&copy_extras)].concat();
         self.omissions.add_missing_attributes(&self.bucket, key, missing);
     }
 }

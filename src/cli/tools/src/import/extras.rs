@@ -91,7 +91,7 @@ impl OptionalAttributes {
     }
 
     /// Returns a description of each of these attributes that `copy` lacks.
-    pub fn missing_from(&self, copy: &Self) -> Vec<String> {
+    pub fn describe_missing_from(&self, copy: &Self) -> Vec<String> {
         let is_copied = |original: &ImportedChecksum| {
             copy.checksum
                 .as_ref()
@@ -127,14 +127,14 @@ mod tests {
             ("x-amz-checksum-crc32", "eTt1uA==-2"),
             (KMS_KEY_HEADER, "arn:aws:kms:k"),
         ];
-        let missing =
-            from_header_pairs(&source).missing_from(&from_header_pairs(&[("x-amz-checksum-crc32", "HJvqCg==")]));
+        let missing = from_header_pairs(&source)
+            .describe_missing_from(&from_header_pairs(&[("x-amz-checksum-crc32", "HJvqCg==")]));
         assert_eq!(missing, ["the storage class GLACIER", "the CRC32 checksum", "the KMS key k"]);
         let copy = [source[0], source[1], (KMS_KEY_HEADER, "arn:aws:kms:us-east-1:000000000000:key/k")];
-        assert!(from_header_pairs(&source).missing_from(&from_header_pairs(&copy)).is_empty());
+        assert!(from_header_pairs(&source).describe_missing_from(&from_header_pairs(&copy)).is_empty());
         assert!(
             from_header_pairs(&[(STORAGE_CLASS_HEADER, "STANDARD")])
-                .missing_from(&from_header_pairs(&source))
+                .describe_missing_from(&from_header_pairs(&source))
                 .is_empty()
         );
     }

@@ -48,12 +48,15 @@ impl MinioAdminClient {
         let key = format!("admin/v3/{route}");
         let query = query.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         self.store
-            .send(&RemoteRequest { method, bucket: "minio", key: &key, query, ..RemoteRequest::default() }, body)
+            .send_with_retries(
+                &RemoteRequest { method, bucket: "minio", key: &key, query, ..RemoteRequest::default() },
+                body,
+            )
             .await
     }
 
     /// Fetches a policy, IAM group, user or service account, or a list of them. Returns `None` if it does not exist.
-    async fn get(&self, route: &str, query: &[(&str, &str)]) -> Result<Option<Value>> {
+    async fn get_json_if_exists(&self, route: &str, query: &[(&str, &str)]) -> Result<Option<Value>> {
         let is_missing = |code: &str| code.starts_with("XMinioAdminNoSuch") || code == "XMinioInvalidIAMCredentials";
         let body = match self.call(Method::GET, route, query, b"").await {
             Err(error) if s3_error_code(&error).is_some_and(is_missing) => return Ok(None),
@@ -65,7 +68,7 @@ impl MinioAdminClient {
         serde_json::from_slice(&body).ok().or_else(decrypt).map(Some).context("cannot parse the admin API's response")
     }
 
-    async fn put(&self, route: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
+    async fn put_unless_dry_run(&self, route: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
         self.call_unless_dry_run(Method::PUT, route, query, body).await
     }
 
@@ -79,25 +82,25 @@ impl MinioAdminClient {
         if self.is_dry_run { Ok(()) } else { self.call(method, route, query, body).await.map(drop) }
     }
 
-    async fn put_sealed(&self, route: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
+    async fn put_encrypted_unless_dry_run(&self, route: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
         // Skip the slow key derivation.
         if self.is_dry_run {
             return Ok(());
         }
         let body = minio_encryption::encrypt_payload(self.store.credentials().secret_key, body.to_string().as_bytes());
-        self.put(route, query, &body.context("failed to encrypt the request")?).await
+        self.put_unless_dry_run(route, query, &body.context("failed to encrypt the request")?).await
     }
 
     async fn set_policies(&self, name: &str, is_group: bool, policies: &BTreeSet<&str>) -> Result<()> {
         let is_group = is_group.to_string();
         let policies = Vec::from_iter(policies.iter().copied()).join(",");
         let query = [("isGroup", &*is_group), ("policyName", &policies), ("userOrGroup", name)];
-        self.put("set-user-or-group-policy", &query, b"").await
+        self.put_unless_dry_run("set-user-or-group-policy", &query, b"").await
     }
 
-    async fn set_members(&self, group: &str, members: &[&str], is_remove: bool) -> Result<()> {
+    async fn add_or_remove_members(&self, group: &str, members: &[&str], is_remove: bool) -> Result<()> {
         let body = json!({ "group": group, "members": members, "isRemove": is_remove });
-        self.put("update-group-members", &[], body.to_string().as_bytes()).await
+        self.put_unless_dry_run("update-group-members", &[], body.to_string().as_bytes()).await
     }
 }
 
@@ -237,7 +240,7 @@ impl IdentityImporter<'_> {
     }
 
     /// Checks that an identity may be replaced. `target_only` lists the policies and groups that it has only in the target.
-    fn ensure_replaceable(&self, target_only: &[String]) -> Result<IdentityImportOutcome> {
+    fn require_overwrite_flag(&self, target_only: &[String]) -> Result<IdentityImportOutcome> {
         let detail = if target_only.is_empty() {
             String::new()
         } else {
@@ -264,15 +267,19 @@ impl IdentityImporter<'_> {
 
     async fn import_policy(&self, name: &str, policy: &Value) -> Result<IdentityImportOutcome> {
         let policy = &translate_minio_policy(policy, PolicyKind::Identity)?;
-        let outcome = match self.admin.get("info-canned-policy", &[("name", name)]).await? {
+        let outcome = match self.admin.get_json_if_exists("info-canned-policy", &[("name", name)]).await? {
             Some(current) if self.can_keep_policy(&format!("policy {name}"), &current, policy) => {
                 return Ok(IdentityImportOutcome::Unchanged);
             }
-            Some(_) => self.ensure_replaceable(&[])?,
+            Some(_) => self.require_overwrite_flag(&[])?,
             None => IdentityImportOutcome::Created,
         };
         self.admin
-            .put("add-canned-policy", &[("name", name)], with_bucket_statements(policy).to_string().as_bytes())
+            .put_unless_dry_run(
+                "add-canned-policy",
+                &[("name", name)],
+                with_bucket_statements(policy).to_string().as_bytes(),
+            )
             .await?;
         Ok(outcome)
     }
@@ -294,18 +301,18 @@ impl IdentityImporter<'_> {
 
     async fn import_group(&self, name: &str, group: &MinioExportedGroup) -> Result<IdentityImportOutcome> {
         let policies = self.attached_policy_names(self.export.group_mappings.get(name))?;
-        let outcome = if let Some(current) = self.admin.get("group", &[("group", name)]).await? {
+        let outcome = if let Some(current) = self.admin.get_json_if_exists("group", &[("group", name)]).await? {
             let attached = split_names(current["policy"].as_str().unwrap_or_default());
             if current["status"] == group.status && attached == policies {
                 return Ok(IdentityImportOutcome::Unchanged);
             }
-            self.ensure_replaceable(&describe_target_only("policy", &attached, &policies))?
+            self.require_overwrite_flag(&describe_target_only("policy", &attached, &policies))?
         } else {
-            self.admin.set_members(name, &[], false).await?;
+            self.admin.add_or_remove_members(name, &[], false).await?;
             IdentityImportOutcome::Created
         };
         self.admin.set_policies(name, true, &policies).await?;
-        self.admin.put("set-group-status", &[("group", name), ("status", &group.status)], b"").await?;
+        self.admin.put_unless_dry_run("set-group-status", &[("group", name), ("status", &group.status)], b"").await?;
         Ok(outcome)
     }
 
@@ -321,7 +328,7 @@ impl IdentityImporter<'_> {
                 groups.insert(group.as_str());
             }
         }
-        let current = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
+        let current = self.admin.get_json_if_exists("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
         let member_of: BTreeSet<&str> =
             current["memberOf"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let outcome = if current.is_null() {
@@ -331,11 +338,11 @@ impl IdentityImporter<'_> {
             if current["status"] == user.status
                 && attached == policies
                 && member_of == groups
-                && self.has_secret(name, &user.secret_key, user.status == "enabled").await?
+                && self.probe_secret_matches(name, &user.secret_key, user.status == "enabled").await?
             {
                 return Ok(IdentityImportOutcome::Unchanged);
             }
-            self.ensure_replaceable(
+            self.require_overwrite_flag(
                 &[
                     describe_target_only("policy", &attached, &policies),
                     describe_target_only("group", &member_of, &groups),
@@ -344,21 +351,23 @@ impl IdentityImporter<'_> {
             )?
         };
         let disabled = json!({ "secretKey": user.secret_key, "status": "disabled" });
-        self.admin.put_sealed("add-user", &[("accessKey", name)], disabled).await?;
+        self.admin.put_encrypted_unless_dry_run("add-user", &[("accessKey", name)], disabled).await?;
         self.admin.set_policies(name, false, &policies).await?;
         for group in groups.symmetric_difference(&member_of) {
-            self.admin.set_members(group, &[name], !groups.contains(group)).await?;
+            self.admin.add_or_remove_members(group, &[name], !groups.contains(group)).await?;
         }
-        self.admin.put("set-user-status", &[("accessKey", name), ("status", &user.status)], b"").await?;
+        self.admin.put_unless_dry_run("set-user-status", &[("accessKey", name), ("status", &user.status)], b"").await?;
         Ok(outcome)
     }
 
     /// Disables a user that an earlier run imported and this run could not update, so that the user and their service
     /// accounts do not keep rights that the source has revoked.
     async fn disable_user(&self, name: &str) -> Result<()> {
-        if self.admin.get("user-info", &[("accessKey", name)]).await?.is_some() {
+        if self.admin.get_json_if_exists("user-info", &[("accessKey", name)]).await?.is_some() {
             self.counts.record_if_dry_run(ImportAction::DisableUser, || name.to_owned());
-            self.admin.put("set-user-status", &[("accessKey", name), ("status", "disabled")], b"").await?;
+            self.admin
+                .put_unless_dry_run("set-user-status", &[("accessKey", name), ("status", "disabled")], b"")
+                .await?;
         }
         Ok(())
     }
@@ -372,7 +381,7 @@ impl IdentityImporter<'_> {
         let MinioExportedServiceAccount { parent, secret_key, status, .. } = account;
         let expires = parse_expiry(account.expiration.as_deref())?;
         let has_expired = expires.is_some_and(|at| at <= OffsetDateTime::now_utc().unix_timestamp());
-        let current = self.admin.get("info-service-account", &[("accessKey", name)]).await?;
+        let current = self.admin.get_json_if_exists("info-service-account", &[("accessKey", name)]).await?;
         if has_expired && current.is_none() {
             return Ok(IdentityImportOutcome::Unchanged);
         }
@@ -400,11 +409,11 @@ impl IdentityImporter<'_> {
                     (current, policy) => current.is_none() && policy.is_none(),
                 })
                 && parse_expiry(current["expiration"].as_str())? == expires
-                && self.has_secret(name, secret_key, is_enabled && status == "on" && !has_expired).await?
+                && self.probe_secret_matches(name, secret_key, is_enabled && status == "on" && !has_expired).await?
             {
                 return Ok(IdentityImportOutcome::Unchanged);
             }
-            outcome = self.ensure_replaceable(&[])?;
+            outcome = self.require_overwrite_flag(&[])?;
             ensure!(
                 name != self.target.credentials().access_key,
                 "the access key cannot be replaced, because the import is using it; run the import with other keys"
@@ -424,7 +433,7 @@ impl IdentityImporter<'_> {
                 "name": account.name,
                 "description": account.description,
             });
-            self.admin.put_sealed("add-service-account", &[], desired).await?;
+            self.admin.put_encrypted_unless_dry_run("add-service-account", &[], desired).await?;
         }
         Ok(outcome)
     }
@@ -432,7 +441,7 @@ impl IdentityImporter<'_> {
     /// Returns whether an access key has this secret key in the target. Checks by signing a request, because Cairn
     /// never reveals secret keys. A disabled access key cannot be checked, so it counts as different exactly with
     /// `--overwrite`.
-    async fn has_secret(&self, access_key: &str, secret_key: &str, is_key_enabled: bool) -> Result<bool> {
+    async fn probe_secret_matches(&self, access_key: &str, secret_key: &str, is_key_enabled: bool) -> Result<bool> {
         if !is_key_enabled {
             return Ok(!self.overwrite);
         }
@@ -453,13 +462,14 @@ impl IdentityImporter<'_> {
             let line = format!("{kind} {name}: it is in the target, but not in the source");
             self.counts.record_difference(line, self.is_strict && grants_access);
         };
-        let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
+        let users = self.admin.get_json_if_exists("list-users", &[]).await?.unwrap_or_default();
         for (name, user) in users.as_object().into_iter().flatten() {
             if !self.export.users.contains_key(name) {
                 report("user", name, user["status"] != "disabled");
             }
         }
-        let keys = self.admin.get("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
+        let keys =
+            self.admin.get_json_if_exists("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
         for key in keys
             .as_object()
             .into_iter()
@@ -472,7 +482,7 @@ impl IdentityImporter<'_> {
             }
         }
         // Groups and policies grant nothing without a holder, and every user has been compared by now.
-        let groups = self.admin.get("groups", &[]).await?.unwrap_or_default();
+        let groups = self.admin.get_json_if_exists("groups", &[]).await?.unwrap_or_default();
         for name in groups.as_array().into_iter().flatten().filter_map(Value::as_str) {
             if !self.export.groups.contains_key(name) {
                 report("group", name, false);
@@ -480,7 +490,7 @@ impl IdentityImporter<'_> {
         }
         let expected: BTreeSet<_> =
             self.export.policies.iter().map(|(name, policy)| name_in_target(self.export, name, policy)).collect();
-        let policies = self.admin.get("list-canned-policies", &[]).await?.unwrap_or_default();
+        let policies = self.admin.get_json_if_exists("list-canned-policies", &[]).await?.unwrap_or_default();
         for (name, _) in policies.as_object().into_iter().flatten() {
             if !expected.contains(name) && builtin::find_builtin_policy(name).is_none() {
                 report("policy", name, false);

@@ -82,7 +82,7 @@ async fn read_batch(lister: &mut BucketLister<'_>) -> ListedKeyBatch {
     let mut versions = 0;
     let mut error = None;
     while versions < BATCH_VERSIONS && error.is_none() {
-        match lister.next_key().await {
+        match lister.next_key_with_versions().await {
             Ok(Some(listed)) => {
                 versions += listed.1.len();
                 keys.push(listed);
@@ -140,7 +140,7 @@ impl<'a> CrossCheckedListing<'a> {
             // The version listing skipped this key, or the key was created after that page was fetched.
             Some((key, current)) if listed != Some(&key) => {
                 let relisted = BucketLister::for_prefix(source, bucket, key.clone())
-                    .next_key()
+                    .next_key_with_versions()
                     .await?
                     .filter(|(first, _)| *first == key);
                 Ok(relisted.or(Some((key, current))))
@@ -152,7 +152,7 @@ impl<'a> CrossCheckedListing<'a> {
 
 /// Returns whether the source still lists a version, which distinguishes an unreadable one from one that was deleted.
 pub async fn source_still_lists(pair: &BucketPair, key: &str, version: &RemoteVersion) -> Result<bool> {
-    let first = BucketLister::for_prefix(&pair.source, &pair.bucket, key.to_owned()).next_key().await?;
+    let first = BucketLister::for_prefix(&pair.source, &pair.bucket, key.to_owned()).next_key_with_versions().await?;
     let is_same = |listed: &RemoteVersion| {
         (version.id.is_empty() || listed.id == version.id)
             && listed.etag == version.etag

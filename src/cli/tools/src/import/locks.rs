@@ -24,7 +24,7 @@ pub struct ImportedRetention {
 impl ImportedRetention {
     /// Parses a mode and a retain-until date. Returns `None` if both are empty, or if the date has passed: a store
     /// still shows such a retention, but none accepts it in a write.
-    fn parse(mode: &str, until: &str) -> Result<Option<Self>> {
+    fn parse_unexpired(mode: &str, until: &str) -> Result<Option<Self>> {
         let is_compliance = match mode.to_ascii_uppercase().as_str() {
             "" if until.is_empty() => return Ok(None),
             "COMPLIANCE" => true,
@@ -49,13 +49,13 @@ impl ImportedRetention {
 /// The store refuses to show the retention, or shows an invalid one.
 pub async fn read_retention(version: VersionRef<'_>, headers: &HeaderMap) -> Result<Option<ImportedRetention>> {
     let [mode, until] = [LOCK_MODE_HEADER, RETAIN_UNTIL_HEADER].map(|name| header_text(headers, name));
-    match ImportedRetention::parse(mode, until) {
+    match ImportedRetention::parse_unexpired(mode, until) {
         Ok(retention) if !mode.is_empty() => Ok(retention),
         parsed if !version.may_hide_locks => parsed,
         _ => {
             let fields = fetch_lock_fields(version, "retention", "Retention", ["Mode", "RetainUntilDate"]).await;
             let [mode, until] = fields.context("cannot read the retention, which needs s3:GetObjectRetention")?;
-            ImportedRetention::parse(&mode, &until)
+            ImportedRetention::parse_unexpired(&mode, &until)
         }
     }
 }
@@ -93,7 +93,7 @@ async fn fetch_lock_fields<'a, const N: usize>(
     let mut read = |root: &str| {
         for_each_xml_child(&document, root, |name, reader| {
             match names.iter().zip(&mut values).find(|(element, _)| **element == name) {
-                Some((_, value)) => *value = reader.read_text()?,
+                Some((_, value)) => *value = reader.read_text_and_leave()?,
                 None => reader.skip_element()?,
             }
             Ok(())
@@ -120,11 +120,16 @@ mod tests {
 
     #[test]
     fn a_retention_that_cannot_be_parsed_is_an_error_and_not_absent() {
-        assert_eq!(ImportedRetention::parse("", "").unwrap(), None);
-        assert_eq!(ImportedRetention::parse("COMPLIANCE", "2001-01-01T00:00:00Z").unwrap(), None);
-        assert!(ImportedRetention::parse("compliance", "2999-01-01T00:00:00.000Z").unwrap().unwrap().is_compliance);
+        assert_eq!(ImportedRetention::parse_unexpired("", "").unwrap(), None);
+        assert_eq!(ImportedRetention::parse_unexpired("COMPLIANCE", "2001-01-01T00:00:00Z").unwrap(), None);
+        assert!(
+            ImportedRetention::parse_unexpired("compliance", "2999-01-01T00:00:00.000Z")
+                .unwrap()
+                .unwrap()
+                .is_compliance
+        );
         for (mode, until) in [("COMPLIANCE", "tomorrow"), ("COMPLIANCE", ""), ("STRICT", "2999-01-01T00:00:00Z")] {
-            assert!(ImportedRetention::parse(mode, until).is_err(), "{mode} {until}");
+            assert!(ImportedRetention::parse_unexpired(mode, until).is_err(), "{mode} {until}");
         }
     }
 }

@@ -168,7 +168,7 @@ impl BucketImport {
                 Err(error) => return counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket)),
             }
         }
-        if let Err(error) = self.confirm_repair(key, versions, &damage).await {
+        if let Err(error) = self.verify_and_count_repairs(key, versions, &damage).await {
             counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
         }
     }
@@ -180,7 +180,9 @@ impl BucketImport {
         // This marker has no original, so it gets the time of the deletion.
         let marker = RemoteVersion { is_marker: true, ..RemoteVersion::default() };
         if !self.record_if_dry_run(ImportAction::Delete, key) {
-            self.pair.copy_version(key, &marker, OverwriteGuard::for_target_versions(target_versions).as_ref()).await?;
+            self.pair
+                .copy_version_or_marker(key, &marker, OverwriteGuard::for_target_versions(target_versions).as_ref())
+                .await?;
         }
         self.counts.deleted.fetch_add(1, Relaxed);
         Ok(())
@@ -206,8 +208,8 @@ impl BucketImport {
                 }
                 result => result?,
             };
-        let mut missing = if self.pair.target_has_locks { Vec::new() } else { desired.drop_locks() };
-        missing.extend(desired.extras.missing_from(&current.extras));
+        let mut missing = if self.pair.target_has_locks { Vec::new() } else { desired.remove_and_describe_locks() };
+        missing.extend(desired.extras.describe_missing_from(&current.extras));
         missing.extend(self.pair.preservation.missing_from_copy(version, copy));
         // The source was written again with the same bytes. With its old time, the copy would expire too early.
         let is_outdated =
@@ -253,7 +255,7 @@ impl BucketImport {
     ) -> Result<Option<u64>> {
         let mut version = version.clone();
         for attempt in 1..=MAX_COPY_ATTEMPTS {
-            let is_copied = match self.pair.copy_version(key, &version, guard.as_ref()).await {
+            let is_copied = match self.pair.copy_version_or_marker(key, &version, guard.as_ref()).await {
                 Ok(updated) => {
                     *guard = updated.filter(|_| guard.is_some());
                     true
@@ -303,7 +305,7 @@ impl BucketImport {
         let query = if version.id.is_empty() { Vec::new() } else { vec![("versionId", version.id.clone())] };
         let headers = preserve::lineage_request_headers();
         let request = RemoteRequest { method: Method::HEAD, bucket: &self.pair.bucket, key, query, headers };
-        let head = match self.pair.source.send(&request, b"").await {
+        let head = match self.pair.source.send_with_retries(&request, b"").await {
             Ok(head) => head,
             Err(error) => match error_status(&error).map(|status| status.as_u16()) {
                 Some(404) => return Ok(None),

@@ -86,8 +86,8 @@ impl ImportOmissions {
             }
         }
         for extension in if product == StoreProduct::Cairn { treatment::cairn_only_settings() } else { Vec::new() } {
-            match has_extension(source, bucket, extension).await {
-                Ok(true) if !matches!(has_extension(target, bucket, extension).await, Ok(true)) => {
+            match fetch_has_cairn_setting(source, bucket, extension).await {
+                Ok(true) if !matches!(fetch_has_cairn_setting(target, bucket, extension).await, Ok(true)) => {
                     self.add(format!("{bucket}: {}", extension.description));
                 }
                 Ok(_) => {}
@@ -134,7 +134,7 @@ impl ImportOmissions {
     }
 }
 
-async fn has_extension(
+async fn fetch_has_cairn_setting(
     store: &RemoteStore,
     bucket: &str,
     CairnOnlySetting { route, field, .. }: CairnOnlySetting,

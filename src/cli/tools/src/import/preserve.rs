@@ -50,7 +50,7 @@ impl PreservationSupport {
             headers: lineage_request_headers(),
             ..RemoteRequest::default()
         };
-        let response = match target.send(&request, b"").await {
+        let response = match target.send_with_retries(&request, b"").await {
             Err(error) if error_status(&error) == Some(StatusCode::FORBIDDEN) => {
                 return Ok(Self::Denied("s3:ListBucket"));
             }

@@ -10,7 +10,7 @@ use cairn_gateway_remote::plan::is_copy_of_version;
 use super::list::RemoteVersion;
 use super::objects::BucketImport;
 use super::preserve::parse_lineage;
-use super::report::download_sha256;
+use super::report::download_and_hash;
 
 impl BucketImport {
     /// Returns the target's `target_versions` versions with the ETags to compare: the original's for a recognized copy, and none
@@ -52,9 +52,9 @@ impl BucketImport {
             return listed_match;
         }
         // A version that cannot be read is not recognized, and so is copied again.
-        let hash = download_sha256(self.pair.target_version(key, &copy.id), copy.size).await.ok()?;
+        let hash = download_and_hash(self.pair.target_version(key, &copy.id), copy.size).await.ok()?;
         for (index, version) in candidates.iter().enumerate().rev() {
-            if download_sha256(self.pair.source_version(key, &version.id), version.size)
+            if download_and_hash(self.pair.source_version(key, &version.id), version.size)
                 .await
                 .is_ok_and(|source_hash| source_hash == hash)
             {

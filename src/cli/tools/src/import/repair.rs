@@ -68,7 +68,7 @@ impl BucketImport {
     ///
     /// # Errors
     /// A replacement is missing or unreadable.
-    pub(super) async fn confirm_repair(
+    pub(super) async fn verify_and_count_repairs(
         &self,
         key: &str,
         versions: &[RemoteVersion],
@@ -82,7 +82,8 @@ impl BucketImport {
             return Ok(());
         }
         let bucket = &self.pair.bucket;
-        let listed = BucketLister::for_prefix(&self.pair.target, bucket, key.to_owned()).next_key().await?;
+        let listed =
+            BucketLister::for_prefix(&self.pair.target, bucket, key.to_owned()).next_key_with_versions().await?;
         let target_versions = listed.filter(|(first, _)| first == key).unwrap_or_default().1;
         let copies = pair_with_copies(versions, &target_versions);
         for (index, damaged_id) in &damage.replaceable {

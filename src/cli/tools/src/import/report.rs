@@ -171,14 +171,14 @@ async fn compare_key(
             let to = pair.target_version(&key, &copy.id);
             if read_all || version.etag != copy.etag {
                 let (source_hash, target_hash) =
-                    tokio::try_join!(download_sha256(from, version.size), download_sha256(to, copy.size))?;
+                    tokio::try_join!(download_and_hash(from, version.size), download_and_hash(to, copy.size))?;
                 line["source"]["sha256"] = json!(source_hash);
                 line["target"]["sha256"] = json!(target_hash);
                 ensure!(source_hash == target_hash, "the content differs");
             }
             let (source_attributes, target_attributes) = from.fetch_both_attributes(to).await?;
             let missing = [
-                source_attributes.extras.missing_from(&target_attributes.extras),
+                source_attributes.extras.describe_missing_from(&target_attributes.extras),
                 pair.preservation.missing_from_copy(version, copy),
             ]
             .concat();
@@ -205,7 +205,7 @@ fn version_to_json(version: &RemoteVersion) -> Value {
     }
 }
 
-pub(super) async fn download_sha256(version: VersionRef<'_>, size: u64) -> Result<String> {
+pub(super) async fn download_and_hash(version: VersionRef<'_>, size: u64) -> Result<String> {
     let mut response = version.store.get_with_len(&version.build_request(Method::GET, None), size).await?;
     let mut hash = digest::Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await? {

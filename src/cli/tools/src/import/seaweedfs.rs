@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::copy::BucketPair;
 use super::list::{BucketLister, RemoteKeyVersions, RemoteVersion};
-use super::settings::has_versioning;
+use super::settings::fetch_is_versioned;
 use super::sort::{JsonRunMerger, JsonSpillSorter};
 
 /// How many entries are sorted in memory: about 70 MB with keys of 100 bytes.
@@ -57,7 +57,7 @@ impl<'a> SeaweedfsListing<'a> {
         while let Some((key, version)) = current.next_version(None).await? {
             add(key, SeaweedfsListingKind::Current, version)?;
         }
-        let is_versioned = has_versioning(&pair.source, &pair.bucket).await?;
+        let is_versioned = fetch_is_versioned(&pair.source, &pair.bucket).await?;
         if is_versioned {
             list_versions_by_folder(&pair.source, &pair.bucket, add).await?;
         }

@@ -79,7 +79,7 @@ impl<'a> BucketSettingsImporter<'a> {
     pub async fn apply_before_objects(&mut self, any_owner: bool) -> Result<()> {
         let has_locks = has_object_lock(self.source, self.bucket).await?;
         match self.dry_run_plan {
-            Some(dry_run_plan) => self.plan_bucket(dry_run_plan, any_owner).await?,
+            Some(dry_run_plan) => self.plan_bucket_creation(dry_run_plan, any_owner).await?,
             None => self.create_bucket(has_locks, any_owner).await?,
         }
         if has_locks && self.target_exists && !self::has_object_lock(self.target, self.bucket).await? {
@@ -102,7 +102,7 @@ impl<'a> BucketSettingsImporter<'a> {
             headers.insert("x-amz-bucket-object-lock-enabled", HeaderValue::from_static("true"));
         }
         let create = RemoteRequest { method: Method::PUT, bucket: self.bucket, headers, ..RemoteRequest::default() };
-        match self.target.send(&create, b"").await {
+        match self.target.send_with_retries(&create, b"").await {
             Err(error) if s3_error_code(&error) == Some("BucketAlreadyOwnedByYou") => {}
             Err(error) if s3_error_code(&error) == Some("BucketAlreadyExists") => {
                 ensure!(any_owner, "{OTHER_OWNER_MESSAGE} ({error})");
@@ -113,7 +113,7 @@ impl<'a> BucketSettingsImporter<'a> {
     }
 
     /// Does the part of [`Self::create_bucket`] that changes nothing.
-    async fn plan_bucket(&mut self, dry_run_plan: &DryRunPlan, any_owner: bool) -> Result<()> {
+    async fn plan_bucket_creation(&mut self, dry_run_plan: &DryRunPlan, any_owner: bool) -> Result<()> {
         match self.target.probe_bucket(self.bucket).await {
             Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => {
                 self.target_exists = false;
@@ -127,7 +127,7 @@ impl<'a> BucketSettingsImporter<'a> {
         Ok(())
     }
 
-    async fn read_target(&self, setting: SettingProbe) -> Result<Option<Bytes>> {
+    async fn fetch_target_setting(&self, setting: SettingProbe) -> Result<Option<Bytes>> {
         if self.target_exists { read_setting(self.target, self.bucket, setting).await } else { Ok(None) }
     }
 
@@ -155,9 +155,9 @@ impl<'a> BucketSettingsImporter<'a> {
     /// versioning suspended, each copied version would replace the previous one.
     async fn enable_versioning_for_import(&mut self) -> Result<()> {
         let Some(in_source) = read_setting(self.source, self.bucket, VERSIONING).await? else { return Ok(()) };
-        let in_target = self.read_target(VERSIONING).await?;
+        let in_target = self.fetch_target_setting(VERSIONING).await?;
         if !in_target.as_ref().is_some_and(|in_target| document_contains(in_target, ">Enabled<")) {
-            self.put_setting(VERSIONING.subresource, VERSIONING_ENABLED_XML).await.context("versioning")?;
+            self.put_or_plan_setting(VERSIONING.subresource, VERSIONING_ENABLED_XML).await.context("versioning")?;
             let final_document = if self.overwrite { in_source } else { in_target.unwrap_or(in_source) };
             self.final_versioning =
                 Some(final_document).filter(|final_document| !document_contains(final_document, ">Enabled<"));
@@ -175,7 +175,7 @@ impl<'a> BucketSettingsImporter<'a> {
     async fn import_stage(&mut self, stage: SettingStage) -> bool {
         let mut all_succeeded = true;
         for setting in &treatment::settings_to_copy(stage) {
-            match (self.read_target(*setting).await, self.read_source(*setting).await) {
+            match (self.fetch_target_setting(*setting).await, self.fetch_source_setting(*setting).await) {
                 (Ok(in_target), Ok(Some(document))) if in_target.is_none() || self.overwrite => {
                     let document = match (setting.subresource, document.strip_prefix(b"{\"ID\":")) {
                         ("notification", _) => self.remove_unknown_events(&document),
@@ -190,7 +190,7 @@ impl<'a> BucketSettingsImporter<'a> {
                     if let Some(before) =
                         in_target.filter(|in_target| self.dry_run_plan.is_none() && *in_target != document)
                     {
-                        self.note_replacement(*setting, &before).await;
+                        self.refetch_and_note_if_replaced(*setting, &before).await;
                     }
                 }
                 (Ok(Some(_)), Ok(None)) if stage != SettingStage::Protective => {
@@ -225,8 +225,8 @@ impl<'a> BucketSettingsImporter<'a> {
 
     /// Records a setting as replaced unless it still has the value `before`. Reads it back, because the two stores may
     /// format the same value differently.
-    async fn note_replacement(&mut self, setting: SettingProbe, before: &[u8]) {
-        match self.read_target(setting).await {
+    async fn refetch_and_note_if_replaced(&mut self, setting: SettingProbe, before: &[u8]) {
+        match self.fetch_target_setting(setting).await {
             Ok(Some(after)) if is_same_document(before, &after) => {}
             Ok(_) => {
                 self.replaced.insert(setting.subresource);
@@ -236,7 +236,7 @@ impl<'a> BucketSettingsImporter<'a> {
     }
 
     /// Returns the source's setting, translated if it is a MinIO policy.
-    async fn read_source(&self, setting: SettingProbe) -> Result<Option<Bytes>> {
+    async fn fetch_source_setting(&self, setting: SettingProbe) -> Result<Option<Bytes>> {
         match read_setting(self.source, self.bucket, setting).await? {
             Some(policy) if self.is_minio && setting.subresource == "policy" => Ok(Some(
                 translate_minio_policy(&serde_json::from_slice(&policy)?, PolicyKind::Bucket)?.to_string().into(),
@@ -264,7 +264,7 @@ impl<'a> BucketSettingsImporter<'a> {
         filtered.into()
     }
 
-    async fn put_setting(&self, subresource: &'static str, document: &[u8]) -> Result<()> {
+    async fn put_or_plan_setting(&self, subresource: &'static str, document: &[u8]) -> Result<()> {
         if let Some(dry_run_plan) = self.dry_run_plan {
             dry_run_plan.add(ImportAction::Configure, format!("{}: {subresource}", self.bucket));
             return Ok(());
@@ -273,11 +273,11 @@ impl<'a> BucketSettingsImporter<'a> {
         let headers = content_md5_headers(document)?;
         let request =
             RemoteRequest { method: Method::PUT, bucket: self.bucket, query, headers, ..RemoteRequest::default() };
-        self.target.send(&request, document).await.map(drop)
+        self.target.send_with_retries(&request, document).await.map(drop)
     }
 
     async fn put_or_record_problem(&mut self, subresource: &'static str, document: &[u8]) -> bool {
-        let result = self.put_setting(subresource, document).await;
+        let result = self.put_or_plan_setting(subresource, document).await;
         if let Err(error) = &result {
             self.problems.push(format!("{subresource}: {error}"));
         }
@@ -304,7 +304,7 @@ async fn read_expirations(store: &RemoteStore, bucket: &str) -> BTreeSet<[String
 ///
 /// # Errors
 /// The setting cannot be read.
-pub async fn has_versioning(store: &RemoteStore, bucket: &str) -> Result<bool> {
+pub async fn fetch_is_versioned(store: &RemoteStore, bucket: &str) -> Result<bool> {
     Ok(read_setting(store, bucket, VERSIONING).await?.is_some())
 }
 

@@ -213,7 +213,8 @@ fn draining_problem(facts: &ClusterFacts<'_>, disk: &DiskEntry) -> ClusterProble
     let (misplaced, is_checked) = facts
         .heartbeat_status(id)
         .map_or((0, false), |(node, status)| (status.misplaced, status.settled && node.epoch >= map.epoch));
-    let mut holders = map.layout.tables().flat_map(|(_, table)| table.rows()).flat_map(|row| row.holders());
+    let mut holders =
+        map.layout.tables().flat_map(|(_, table)| table.rows()).flat_map(|row| row.assigned_and_leaving_disks());
     if replicas == 0 && misplaced == 0 && is_checked && holders.all(|(holder, _)| holder != id) {
         let is_draining = |other: &DiskEntry| matches!(other.state, DiskState::Draining | DiskState::Removed);
         let action = match map.disks.iter().filter(|other| other.node == disk.node).all(is_draining) {

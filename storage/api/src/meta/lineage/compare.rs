@@ -84,8 +84,9 @@ pub fn compare_versions(
         match find_copy(source_version) {
             Some(target_index) => {
                 let copy = &target[target_index];
-                let is_weaker =
-                    source_version.retention.is_some_and(|required| required.strengthen_copy(copy.retention).is_some());
+                let is_weaker = source_version
+                    .retention
+                    .is_some_and(|required| required.stricter_retention_for_copy(copy.retention).is_some());
                 let revisions = [
                     (source_version.lineage.tags, copy.lineage.tags),
                     (source_version.lineage.legal_hold, copy.lineage.legal_hold),

@@ -114,13 +114,13 @@ impl LabelRevision {
     }
 
     /// Whether the value changed after the version was written.
-    pub fn is_change(self) -> bool {
+    pub fn is_changed_since_write(self) -> bool {
         self.time_ms() > 1
     }
 
     /// Whether the value with this revision has to replace the one with `other`.
     pub fn supersedes(self, other: Self) -> bool {
-        self > other && self.is_change() || self.is_later_change_than(other)
+        self > other && self.is_changed_since_write() || self.is_later_change_than(other)
     }
 
     /// Whether this revision is later than `other`, and has another value.

@@ -127,7 +127,7 @@ impl VersionLock {
 impl Retention {
     /// Returns the later date and the stricter mode of this retention and a copy's, or `None` if the copy has both.
     /// Replication never weakens a retention, so that whoever may bypass it at one site cannot do so at the other.
-    pub fn strengthen_copy(self, copy_retention: Option<Self>) -> Option<Self> {
+    pub fn stricter_retention_for_copy(self, copy_retention: Option<Self>) -> Option<Self> {
         let Some(existing) = copy_retention else { return Some(self) };
         let mode = if existing.mode == LockMode::Compliance { existing.mode } else { self.mode };
         // Some stores keep only whole seconds.

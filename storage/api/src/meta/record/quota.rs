@@ -52,7 +52,7 @@ impl From<UsageAmount> for (u64, u64) {
 
 impl Quota {
     /// Whether the usage `used` stays within the quota if it grows by `growth`. Zero growth always fits.
-    pub fn allows(&self, used: UsageAmount, growth: UsageAmount) -> bool {
+    pub fn allows_growth(&self, used: UsageAmount, growth: UsageAmount) -> bool {
         let fits = |quota: Option<u64>, used: u64, growth: u64| {
             growth == 0 || quota.is_none_or(|quota| used.saturating_add(growth) <= quota)
         };
@@ -80,9 +80,9 @@ pub struct BucketUsage {
 
 impl BucketUsage {
     /// Whether the bucket stays within its quota after a change. One that does not grow it is allowed even over quota.
-    pub fn allows(&self, added: UsageAmount, removed: UsageAmount) -> bool {
+    pub fn quota_allows_change(&self, added: UsageAmount, removed: UsageAmount) -> bool {
         let used = UsageAmount { objects: self.objects, bytes: self.bytes };
-        self.counts_from.is_some() || self.quota.allows(used, added.saturating_sub(removed))
+        self.counts_from.is_some() || self.quota.allows_growth(used, added.saturating_sub(removed))
     }
 }
 
@@ -109,13 +109,13 @@ impl QuotaShare {
     pub const PROVISIONAL_LIFETIME_MS: u64 = 2_000;
 
     /// Whether the buckets may grow by `growth` at `now_ms`.
-    pub fn allows(&self, growth: UsageAmount, now_ms: UnixMillis) -> bool {
+    pub fn allows_growth(&self, growth: UsageAmount, now_ms: UnixMillis) -> bool {
         // The allotment also lapses if the clock was set back.
         let has_lapsed = |end: UnixMillis| !(1..=Self::PROVISIONAL_LIFETIME_MS).contains(&end.saturating_sub(now_ms));
         let (objects, bytes) = if self.lapses_ms.is_some_and(has_lapsed) { (0, 0) } else { self.allotted };
         let allotment =
             Quota { objects: self.quota.objects.and(Some(objects)), bytes: self.quota.bytes.and(Some(bytes)) };
-        allotment.allows(self.held.into(), growth)
+        allotment.allows_growth(self.held.into(), growth)
     }
 }
 

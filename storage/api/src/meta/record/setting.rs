@@ -78,14 +78,14 @@ impl BucketSetting {
 
     /// The byte that identifies this setting in stored keys.
     #[inline]
-    pub fn tag(self) -> u8 {
+    pub fn key_byte(self) -> u8 {
         self as u8
     }
 
-    /// The inverse of [`Self::tag`].
+    /// The inverse of [`Self::key_byte`].
     #[inline]
     pub fn from_tag(tag: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|setting| setting.tag() == tag)
+        Self::ALL.into_iter().find(|setting| setting.key_byte() == tag)
     }
 }
 

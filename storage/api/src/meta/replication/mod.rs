@@ -168,7 +168,7 @@ impl ReplicationConfig {
 
     /// Returns the rule that decides about a version with the tags label `tags`: of the enabled rules for `destination`
     /// that match, the one with the highest priority.
-    pub fn matching_rule(
+    pub fn top_matching_rule(
         &self,
         destination: &ReplicationDestination,
         key: &str,

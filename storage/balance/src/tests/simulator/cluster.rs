@@ -203,7 +203,7 @@ impl ModelCluster {
     fn release_and_report(&mut self) -> Vec<(DiskId, RangeReport)> {
         let mut reports: BTreeMap<DiskId, RangeReport> = BTreeMap::new();
         let is_up = |disk: DiskId| !self.down_since_ms.contains_key(&disk);
-        for (form, table) in self.map.layout.current_tables() {
+        for (form, table) in self.map.layout.tables_for_new_pieces() {
             let is_empty = form != self.map.layout.redundancy;
             for (row_number, row) in table.rows().iter().enumerate() {
                 let version =
@@ -280,8 +280,8 @@ impl ModelCluster {
         sources.retain(|(disk, _)| self.is_up(*disk));
         sources.sort_by_key(|(disk, _)| self.reading_until_ms.get(disk));
         let identical_piece = sources.iter().copied().find(|(_, index)| *index == piece.1);
-        let is_rebuild =
-            identical_piece.is_none() || form == StorageForm::Copies && sources.len() < self.map.copy_count();
+        let is_rebuild = identical_piece.is_none()
+            || form == StorageForm::Copies && sources.len() < self.map.achievable_copy_count();
         let mut indexes = BTreeSet::new();
         sources.retain(|(_, index)| indexes.insert(*index));
         let sources = if let Some(identical_piece) = identical_piece {

@@ -2,7 +2,7 @@
 
 use cairn_storage_base::types::{BucketId, ClusterLevel};
 
-use crate::apply::{CommandApplier, increase};
+use crate::apply::{CommandApplier, add_saturating};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
 use crate::overlay::StateReader;
@@ -32,15 +32,15 @@ impl CommandApplier<'_> {
             return Ok(());
         }
         let tick = timeline.history.clock;
-        let db_key = self.keys.activity(bucket, tick);
+        let db_key = self.keys.activity_key(bucket, tick);
         let stored: Option<ActivityCounts> = self.overlay.load(&db_key)?;
         if stored.is_none() {
             // A pending sweep keeps the bucket's history record until its counts are deleted.
             timeline.history.schedule_sweep_from(HistoryMark::start_of_tick(tick));
-            self.put_timeline(&timeline)?;
+            self.put_or_delete_timeline(&timeline)?;
         }
         let mut changes = stored.unwrap_or_default();
-        increase(counter(&mut changes), 1);
+        add_saturating(counter(&mut changes), 1);
         self.overlay.put(db_key, &changes)
     }
 

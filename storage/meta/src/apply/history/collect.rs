@@ -12,7 +12,7 @@ use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_index_entry};
 use crate::schema::parse_bucket_id;
-use crate::stored::history::{BucketHistory, DefaultWindow, EncodedRow, HistorySweepPass};
+use crate::stored::history::{BucketHistory, DefaultWindow, EncodedHistoryRow, HistorySweepPass};
 use crate::stored::{self, VersionHead};
 
 /// The most buckets and snapshots that one command examines before it leaves the rest of the pass to the next. Lower in
@@ -25,7 +25,7 @@ const SCAN_BATCH_LEN: u32 = 64;
 impl CommandApplier<'_> {
     /// Takes scheduled snapshots, and releases rows that no snapshot or window needs. Uses at most half of `remaining`, so
     /// that the collection of manifests keeps up. Returns whether more work is ready.
-    pub(in crate::apply) fn collect_history(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+    pub(in crate::apply) fn run_schedules_and_prune_history(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
         let mut default_window = self.load_default_window()?;
         if default_window.window_ms > 0 && default_window.since_s > self.next_second() {
             // It was turned on while the clock was ahead.
@@ -71,13 +71,13 @@ impl CommandApplier<'_> {
             timeline.advance_clock();
         }
         *visits += 1;
-        let has_new = old_history.has_schedules && self.run_schedules(&mut timeline)?;
+        let has_new = old_history.has_schedules && self.take_due_snapshots(&mut timeline)?;
         if has_new || old_history.next_expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.state.expiry_time_ms()) {
             *visits += self.prune_snapshots(&mut timeline)?;
         }
         let more = self.sweep_history_rows(&mut timeline, remaining)?;
         if timeline.history != *old_history || timeline.needs_no_record() {
-            self.put_timeline(&timeline)?;
+            self.put_or_delete_timeline(&timeline)?;
         }
         Ok(more)
     }
@@ -150,12 +150,12 @@ impl CommandApplier<'_> {
         snapshot: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
         let db_key = self.keys.history_row(object.bucket, object.key.as_bytes(), mark);
-        let row: EncodedRow =
+        let row: EncodedHistoryRow =
             self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("row index", &db_key.bytes))?;
         self.delete_history_row(object, mark);
         self.release_last_tags(object, mark, snapshot)?;
         // Only a key's first row has a gap, and that row moves if there is a snapshot.
-        self.move_gap(object, mark, snapshot)?;
+        self.move_or_delete_gap(object, mark, snapshot)?;
         match snapshot {
             Some(snapshot)
                 if !self.overlay.contains(&self.keys.history_row(

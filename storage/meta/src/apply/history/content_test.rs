@@ -16,7 +16,7 @@ fn annotate(rig: &mut GroupRig, key: &str, name: &str, text: Option<&'static str
     let key = key.to_owned();
     let name = name.to_owned();
     let command = SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false };
-    rig.run(Command::SetAnnotation(Box::new(command))).unwrap();
+    rig.apply_command(Command::SetAnnotation(Box::new(command))).unwrap();
 }
 
 /// Returns the annotations of the key `k` as `NAME=TEXT`.
@@ -44,8 +44,8 @@ fn annotations_that_change_in_place_stay_as_they_were_in_snapshots_and_forks() {
         if versioning.is_some() {
             rig.set_setting(BucketSetting::Versioning, versioning).unwrap();
         }
-        rig.run(create_bucket_command(FORK)).unwrap();
-        rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(Quota::default()) }).unwrap();
+        rig.apply_command(create_bucket_command(FORK)).unwrap();
+        rig.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(Quota::default()) }).unwrap();
         rig.put_bytes("k", b"body");
         annotate(&mut rig, "k", "a", Some("1"));
         annotate(&mut rig, "k", "b", Some("2"));
@@ -117,7 +117,8 @@ fn history_counts_toward_a_quota_but_never_prevents_a_delete() {
     rig.put_bytes("k", b"1234");
     let point = take_snapshot(&mut rig, "kept");
     rig.delete_object("gone").unwrap();
-    rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { bytes: Some(7), objects: Some(1) }) }).unwrap();
+    rig.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { bytes: Some(7), objects: Some(1) }) })
+        .unwrap();
     let overwrite = |rig: &mut GroupRig, bytes: &'static [u8]| {
         let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(bytes) };
         rig.put_object("k", body, bytes.len() as u64).map(drop)
@@ -137,7 +138,7 @@ fn put_labeled(rig: &mut GroupRig, key: &str, label: VersionLabel, value: Option
     let mut command = put_command(key, NewBody::Empty, 0);
     let Command::PutObject { attributes, .. } = &mut command else { panic!() };
     attributes.set_label(label, value);
-    rig.run(command).unwrap();
+    rig.apply_command(command).unwrap();
     current_record(rig, key)
 }
 
@@ -156,7 +157,7 @@ fn a_restore_keeps_locked_versions_applies_the_default_retention_and_emits_event
     put_labeled(&mut rig, "new", VersionLabel::Lock, hold_label);
 
     let (command, _) = copy_page_command(&rig, &point, BUCKET, None);
-    let envelope = CommandEnvelope { author: Some(Box::new(EventAuthor::default())), ..rig.envelope(command) };
+    let envelope = CommandEnvelope { author: Some(Box::new(EventAuthor::default())), ..rig.next_envelope(command) };
     rig.apply(vec![envelope]).remove(0).unwrap();
     assert_eq!((rig.list_keys(), rig.statistics().objects), (vec!["old".to_owned()], 3));
     let lock = VersionLock::decode(current_record(&rig, "old").attributes.label(VersionLabel::Lock));
@@ -188,7 +189,7 @@ fn no_copy_inherits_a_replication_status() {
     assert!(status(replica.clone()).is_some());
 
     let inline_id = rig.next_manifest_id();
-    rig.run(Command::CopyObject {
+    rig.apply_command(Command::CopyObject {
         source_bucket: BUCKET,
         source_key: "k".to_owned(),
         source_version: replica.version,
@@ -270,8 +271,8 @@ fn a_large_bucket_is_forked_and_restored_and_its_space_returns() {
     let dir = tempfile::tempdir().unwrap();
     let store = crate::GroupStore::open(crate::testing::open_db(dir.path()), cairn_storage_base::types::GroupId(1));
     let mut rig = GroupRig::from_store(store.unwrap());
-    rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
-    [BUCKET, FORK].into_iter().for_each(|bucket| drop(rig.run(create_bucket_command(bucket)).unwrap()));
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+    [BUCKET, FORK].into_iter().for_each(|bucket| drop(rig.apply_command(create_bucket_command(bucket)).unwrap()));
     let rig = &mut rig;
     let point = HistoryPoint::Snapshot("kept".to_owned());
     timed("put", rig, &|rig| put_many(rig, COUNT, 512));

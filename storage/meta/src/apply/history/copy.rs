@@ -18,7 +18,7 @@ use crate::history::timeline::BucketTimeline;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::HistoryMark;
-use crate::stored::history::EncodedRow;
+use crate::stored::history::EncodedHistoryRow;
 use crate::stored::{self, VersionHead};
 
 /// The bucket that keys are copied into.
@@ -44,7 +44,7 @@ impl CommandApplier<'_> {
         let mut seen_keys = BTreeSet::new();
         require_valid(keys.len() <= MAX_HISTORY_KEYS && keys.iter().all(|copy| seen_keys.insert(&copy.key)))?;
         keys.iter().try_for_each(|copy| check_object_key(&copy.key))?;
-        let timeline = self.load_timeline(source)?;
+        let timeline = self.load_advanced_timeline(source)?;
         let versioning = self.require_live_bucket(bucket)?;
         let mark = timeline.resolve_point(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
         let is_lockable = self.overlay.contains(&self.keys.setting(bucket, BucketSetting::ObjectLock))?;
@@ -73,8 +73,8 @@ impl CommandApplier<'_> {
         let object = ObjectRef::new(timeline.bucket, key);
         let row = mark.map(|mark| self.first_history_row(&timeline.history, object, mark)).transpose()?;
         match row.flatten() {
-            Some(EncodedRow(bytes)) if bytes.is_empty() => Ok(None),
-            Some(EncodedRow(bytes)) => stored::decode(&bytes, key.as_bytes()).map(Some),
+            Some(EncodedHistoryRow(bytes)) if bytes.is_empty() => Ok(None),
+            Some(EncodedHistoryRow(bytes)) => stored::decode(&bytes, key.as_bytes()).map(Some),
             None => self.overlay.load(&self.current_version_key(object)),
         }
     }

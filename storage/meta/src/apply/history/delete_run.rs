@@ -12,7 +12,7 @@ use cairn_storage_api::meta::history::HistoryCommand;
 use cairn_storage_api::meta::record::VersionLabel;
 use cairn_storage_base::types::{BucketId, ClusterLevel};
 
-use crate::apply::{CommandApplier, increase};
+use crate::apply::{CommandApplier, add_saturating};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
 use crate::overlay::StateReader;
@@ -71,7 +71,7 @@ impl CommandApplier<'_> {
         if self.committed_level()? < ClusterLevel::V5 {
             return Ok(None);
         }
-        let old: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run(bucket))?;
+        let old: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run_key(bucket))?;
         if old.is_none() && deletes == 0 {
             return Ok(None);
         }
@@ -91,15 +91,15 @@ impl CommandApplier<'_> {
         if deletes > 0 {
             run.last_ms = now_ms;
         }
-        increase(&mut run.deletes, deletes as u64);
-        increase(&mut run.writes, writes as u64);
+        add_saturating(&mut run.deletes, deletes as u64);
+        add_saturating(&mut run.writes, writes as u64);
         Ok(Some((bucket, (run.writes.saturating_mul(DELETES_PER_WRITE) < run.deletes).then_some(run))))
     }
 
     pub(in crate::apply) fn store_delete_run(&mut self, change: Option<DeleteRunChange>) -> Result<(), MetaError> {
         match change {
-            Some((bucket, Some(run))) => self.overlay.put(self.keys.delete_run(bucket), &run)?,
-            Some((bucket, None)) => self.overlay.delete(self.keys.delete_run(bucket)),
+            Some((bucket, Some(run))) => self.overlay.put(self.keys.delete_run_key(bucket), &run)?,
+            Some((bucket, None)) => self.overlay.delete(self.keys.delete_run_key(bucket)),
             None => {}
         }
         Ok(())

@@ -11,7 +11,7 @@ use crate::object_ref::ObjectRef;
 use crate::schema::history::{HistoryMark, parse_row_key, parse_row_mark};
 use crate::schema::{KeyRange, parse_current_key};
 use crate::stored;
-use crate::stored::history::{EncodedRow, HistoryGap};
+use crate::stored::history::{EncodedHistoryRow, HistoryGap};
 
 /// The most rows that are read for one gap.
 const MAX_ROWS_PER_GAP: usize = 256;
@@ -26,7 +26,10 @@ impl CommandApplier<'_> {
     ///
     /// Both scans go backward. Keys are mostly created in ascending order, and a forward scan would cross the same
     /// tombstones for every anchor.
-    pub(super) fn record_gap(&mut self, ObjectRef { bucket, key: anchor }: ObjectRef<'_>) -> Result<(), MetaError> {
+    pub(super) fn record_gap_if_anchor(
+        &mut self,
+        ObjectRef { bucket, key: anchor }: ObjectRef<'_>,
+    ) -> Result<(), MetaError> {
         if !is_anchor(anchor.as_bytes()) || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
@@ -70,7 +73,7 @@ impl CommandApplier<'_> {
             }
             examined += 1;
             let is_end = examined == MAX_ROWS_PER_GAP || keys.len() > 1 && is_anchor(&key);
-            is_last_new = !is_end && stored::decode::<EncodedRow>(value, raw)?.0.is_empty();
+            is_last_new = !is_end && stored::decode::<EncodedHistoryRow>(value, raw)?.0.is_empty();
             Ok(!is_end)
         })?;
         let after = keys.pop_if(|_| !is_last_new).map(|(key, _)| key).unwrap_or_default();
@@ -78,7 +81,7 @@ impl CommandApplier<'_> {
     }
 
     /// Moves the gap of the row at `mark`, if it has one, to the row at `to`, or deletes it.
-    pub(super) fn move_gap(
+    pub(super) fn move_or_delete_gap(
         &mut self,
         object: ObjectRef<'_>,
         mark: HistoryMark,

@@ -16,7 +16,7 @@ use super::*;
 use crate::check::check_invariants;
 use crate::schema::history::HistoryMark;
 use crate::schema::{KEY_PREFIX_LEN, KeyBuilder, MetaCf, MetaTable};
-use crate::stored::history::{EncodedRow, HistorySweepPass, HolderCount, StoredSchedules, StoredSnapshot};
+use crate::stored::history::{EncodedHistoryRow, HistorySweepPass, HolderCount, StoredSchedules, StoredSnapshot};
 use crate::stored::{StoredValue, decode, encode};
 use crate::testing::{
     BUCKET, GroupRig, START_MS, chunk_hash, count_key_comparisons, create_bucket_command, dump_records, etag,
@@ -31,12 +31,12 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 
 fn history_group() -> GroupRig {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
     rig
 }
 
 fn run_history(rig: &mut GroupRig, command: HistoryCommand) -> Result<CommandOutcome, Rejection> {
-    rig.run(Command::History(Box::new(command)))
+    rig.apply_command(Command::History(Box::new(command)))
 }
 
 fn create_snapshot_command(name: &str, lifetime_ms: Option<u64>) -> HistoryCommand {
@@ -138,7 +138,7 @@ fn copy_all(rig: &mut GroupRig, at: &HistoryPoint, bucket: BucketId) -> Vec<Resu
     let mut after = None;
     loop {
         let (command, next) = copy_page_command(rig, at, bucket, after);
-        let Ok(CommandOutcome::History(outcome)) = rig.run(command) else { panic!() };
+        let Ok(CommandOutcome::History(outcome)) = rig.apply_command(command) else { panic!() };
         let HistoryOutcome::Copied(results) = *outcome else { panic!() };
         all.extend(results);
         after = next;
@@ -154,7 +154,7 @@ fn put_many(rig: &mut GroupRig, count: usize, size: usize) {
     for first in (0..count).step_by(100) {
         let envelopes = (first..count.min(first + 100)).map(|number| {
             let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: bytes.clone() };
-            rig.envelope(put_command(&format!("key-{number:07}"), body, size as u64))
+            rig.next_envelope(put_command(&format!("key-{number:07}"), body, size as u64))
         });
         let envelopes = envelopes.collect();
         assert!(rig.apply(envelopes).iter().all(Result::is_ok));
@@ -213,8 +213,8 @@ fn a_snapshot_and_a_small_diff_cost_the_same_in_a_large_bucket() {
         let dir = tempfile::tempdir().unwrap();
         let store = crate::GroupStore::open(crate::testing::open_db(dir.path()), cairn_storage_base::types::GroupId(1));
         let mut rig = GroupRig::from_store(store.unwrap());
-        rig.run(create_bucket_command(BUCKET)).unwrap();
-        rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+        rig.apply_command(create_bucket_command(BUCKET)).unwrap();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
         set_window(&mut rig, HOUR_MS);
         put_many(&mut rig, count, 1);
         count_key_comparisons(|| {
@@ -264,7 +264,7 @@ fn a_clock_that_jumps_ahead_and_back_neither_erases_history_nor_stops_recording(
     let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(b"two") };
     rig.now += year_ms;
     let commands = [put_command("k", body, 3), Command::CollectGarbage { limit: 100, grace_ms: HOUR_MS }];
-    let envelopes = commands.map(|command| rig.envelope(command)).to_vec();
+    let envelopes = commands.map(|command| rig.next_envelope(command)).to_vec();
     assert!(rig.apply_stamped(rig.now, envelopes).iter().all(Result::is_ok));
 
     // The steady time moved by two minutes, so timestamps are right again after that.
@@ -332,11 +332,11 @@ fn collection_reaches_every_bucket_in_bounded_steps() {
     run_history(&mut rig, HistoryCommand::SetDefaultWindow { window_ms: 5_000 }).unwrap();
     rig.now += 1000;
     for id in (100..130).map(BucketId) {
-        rig.run(create_bucket_command(id)).unwrap();
+        rig.apply_command(create_bucket_command(id)).unwrap();
         let mut command = put_command("k", NewBody::Empty, 0);
         let Command::PutObject { bucket, .. } = &mut command else { panic!() };
         *bucket = id;
-        rig.run(command).unwrap();
+        rig.apply_command(command).unwrap();
     }
     assert_eq!(query_history(&rig, HistoryQuery::DefaultWindow), HistoryResponse::DefaultWindow(5_000));
     rig.collect_all_garbage(4, 0);
@@ -355,18 +355,21 @@ fn snapshots_prevent_the_deletion_of_a_bucket_but_the_window_does_not() {
     let mut rig = history_group();
     set_window(&mut rig, HOUR_MS);
     for _ in 0..5 {
-        rig.put_chunks("k", &[5]);
+        rig.put_chunked_object("k", &[5]);
         rig.now += 1000;
     }
     take_snapshot(&mut rig, "kept");
     rig.delete_object("k").unwrap();
-    assert_eq!(rig.run(Command::SealBucket { bucket: BUCKET }), Err(HistoryError::HasSnapshots { count: 1 }.into()));
+    assert_eq!(
+        rig.apply_command(Command::SealBucket { bucket: BUCKET }),
+        Err(HistoryError::HasSnapshots { count: 1 }.into())
+    );
     delete_snapshot(&mut rig, "kept");
     run_history(&mut rig, schedule_command("often", 1000, 1)).unwrap();
-    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
-    rig.run(Command::CollectGarbage { limit: 1, grace_ms: 0 }).unwrap();
+    rig.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
+    rig.apply_command(Command::CollectGarbage { limit: 1, grace_ms: 0 }).unwrap();
     while let CommandOutcome::Progress { more: true, .. } =
-        rig.run(Command::PurgeBucket { bucket: BUCKET, limit: 2 }).unwrap()
+        rig.apply_command(Command::PurgeBucket { bucket: BUCKET, limit: 2 }).unwrap()
     {
         check_invariants(&rig.store);
     }
@@ -433,7 +436,7 @@ fn stored_records_and_keys_keep_their_bytes() {
     );
     assert_encoding(HolderCount(2), "01 02");
     assert_encoding(HistorySweepPass { next: BucketId(2), is_behind: true }, "01 02 01");
-    assert_eq!(encode(&EncodedRow(vec![3, 9])).unwrap(), [1, 3, 9]);
+    assert_eq!(encode(&EncodedHistoryRow(vec![3, 9])).unwrap(), [1, 3, 9]);
 
     let keys = KeyBuilder::new(cairn_storage_base::types::GroupId(1), 1);
     let bucket = "0000000000000007";
@@ -441,11 +444,11 @@ fn stored_records_and_keys_keep_their_bytes() {
     for (key, expected) in [
         (keys.history(BUCKET), format!("80 {bucket}")),
         (keys.default_window(), "81".to_owned()),
-        (keys.shared_count(), "81 01".to_owned()),
+        (keys.shared_count_key(), "81 01".to_owned()),
         (keys.history_row(BUCKET, b"k\0", mark(2)), format!("82 01 {bucket} 6b00ff 0001 {at}")),
         (keys.row_index_entry(BUCKET, mark(2), b"k\0"), format!("82 02 {bucket} {at} 6b00")),
         (keys.snapshot(BUCKET, "a"), format!("82 03 {bucket} 61")),
-        (keys.snapshot_order(BUCKET, mark(2), "a"), format!("82 04 {bucket} fffffffffffffffd fffffffffffffffc 61")),
+        (keys.snapshot_order_key(BUCKET, mark(2), "a"), format!("82 04 {bucket} fffffffffffffffd fffffffffffffffc 61")),
         (keys.schedules(BUCKET), format!("82 05 {bucket}")),
         (keys.body_holder_count(ManifestId([0xab; 16])), format!("82 06 {}", "ab".repeat(16))),
         (keys.annotation_holder_count(id), "82 07 0000000000000005 00000006".to_owned()),

@@ -69,7 +69,7 @@ impl CommandApplier<'_> {
         record: &VersionRecord,
     ) -> Result<bool, MetaError> {
         // The removal of all tags counts too, because a Deny may match the absence of a tag.
-        if Lineage::from_record(record).tags.is_change() {
+        if Lineage::from_record(record).tags.is_changed_since_write() {
             return Ok(true);
         }
         let Some(tags) = record.attributes.label(VersionLabel::Tags) else { return Ok(false) };

@@ -6,7 +6,7 @@ const SECRET: Option<Bytes> = Some(Bytes::from_static(b"secret"));
 
 fn group_at_level(level: ClusterLevel) -> GroupRig {
     let mut rig = history_group();
-    rig.run(Command::SetLevel { level }).unwrap();
+    rig.apply_command(Command::SetLevel { level }).unwrap();
     rig.put_bytes("k", b"old");
     rig
 }
@@ -14,13 +14,20 @@ fn group_at_level(level: ClusterLevel) -> GroupRig {
 fn set_tags(rig: &mut GroupRig, value: Option<Bytes>) {
     let VersionRecord { version, attributes, .. } = current_record(rig, "k");
     let expected = attributes.label(VersionLabel::Tags).cloned();
-    rig.run(Command::SetLabel { bucket: BUCKET, key: "k".into(), version, label: VersionLabel::Tags, expected, value })
-        .unwrap();
+    rig.apply_command(Command::SetLabel {
+        bucket: BUCKET,
+        key: "k".into(),
+        version,
+        label: VersionLabel::Tags,
+        expected,
+        value,
+    })
+    .unwrap();
 }
 
 /// Collects garbage and checks the store first.
 fn last_tags(rig: &mut GroupRig, point: &HistoryPoint) -> Vec<Option<Bytes>> {
-    rig.run(Command::CollectGarbage { limit: 100, grace_ms: 0 }).unwrap();
+    rig.apply_command(Command::CollectGarbage { limit: 100, grace_ms: 0 }).unwrap();
     check_invariants(&rig.store);
     let query = HistoryQuery::LastTags { bucket: BUCKET, key: "k".into(), point: point.clone() };
     let HistoryResponse::LastTags { labels, .. } = query_history(rig, query) else { panic!() };

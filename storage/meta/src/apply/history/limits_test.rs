@@ -7,11 +7,12 @@ use crate::apply::history::snapshots::RESERVED_PER_KIND;
 use crate::testing::chunked_body;
 
 fn raise_level(rig: &mut GroupRig) {
-    rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
 }
 
 fn set_byte_quota(rig: &mut GroupRig, bytes: u64) {
-    rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { bytes: Some(bytes), objects: None }) }).unwrap();
+    rig.apply_command(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { bytes: Some(bytes), objects: None }) })
+        .unwrap();
 }
 
 /// Returns the bytes in use, once all are counted.
@@ -37,7 +38,7 @@ fn append(rig: &mut GroupRig, key: &str, len: u32) {
         etag: etag(size),
         checksum: None,
     };
-    rig.run(command).unwrap();
+    rig.apply_command(command).unwrap();
 }
 
 #[test]
@@ -47,7 +48,7 @@ fn a_level_4_bucket_is_counted_again_while_it_changes() {
     for number in 0..1_100 {
         rig.put_bytes(&format!("m{number:04}"), b"1");
     }
-    rig.put_chunks("a", &[10_000]);
+    rig.put_chunked_object("a", &[10_000]);
     let point = take_snapshot(&mut rig, "kept");
     append(&mut rig, "a", 1);
     assert_eq!(used_bytes(&rig), Some(21_101));
@@ -58,7 +59,8 @@ fn a_level_4_bucket_is_counted_again_while_it_changes() {
     let source_version = current_record(&rig, "a").version;
     let bucket = BUCKET;
     let replaces = RenameOverwrite::Anything;
-    rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None }).unwrap();
+    rig.apply_command(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None })
+        .unwrap();
     append(&mut rig, "z", 2);
     assert_eq!(used_bytes(&rig), None);
     rig.collect_all_garbage(50, 0);
@@ -73,7 +75,7 @@ fn appends_that_branch_from_a_restored_object_count_once_each() {
     let mut rig = history_group();
     raise_level(&mut rig);
     set_byte_quota(&mut rig, 1_000_000);
-    rig.put_chunks("log", &[100]);
+    rig.put_chunked_object("log", &[100]);
     let parts = crate::manifest::ENTRIES_PER_PAGE as u64 + 2;
     (0..parts).for_each(|_| append(&mut rig, "log", 1));
     let trunk = take_snapshot(&mut rig, "trunk");
@@ -105,7 +107,7 @@ fn replacing_an_annotation_that_history_keeps_needs_quota() {
         let key = "k".to_owned();
         let name = "a".to_owned();
         let command = SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false };
-        rig.run(Command::SetAnnotation(Box::new(command))).map(|_| used_bytes(rig))
+        rig.apply_command(Command::SetAnnotation(Box::new(command))).map(|_| used_bytes(rig))
     };
     assert_eq!(annotate(&mut rig), Ok(Some(7)));
     let first = take_snapshot(&mut rig, "first");

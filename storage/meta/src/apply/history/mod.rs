@@ -53,9 +53,9 @@ impl CommandApplier<'_> {
 
     fn set_history_window(&mut self, bucket: BucketId, window_ms: Option<u64>) -> ApplyResult<CommandOutcome> {
         require_valid(window_ms.is_none_or(|window_ms| window_ms <= MAX_HISTORY_WINDOW_MS))?;
-        let mut timeline = self.load_timeline(bucket)?;
+        let mut timeline = self.load_advanced_timeline(bucket)?;
         timeline.set_window(window_ms);
-        self.put_timeline(&timeline)?;
+        self.put_or_delete_timeline(&timeline)?;
         Ok(CommandOutcome::Done)
     }
 
@@ -79,7 +79,7 @@ impl CommandApplier<'_> {
     }
 
     /// Ends the schedules and the window of a bucket that is being deleted.
-    pub(super) fn end_history(&mut self, bucket: BucketId) -> Result<(), MetaError> {
+    pub(super) fn end_schedules_and_window(&mut self, bucket: BucketId) -> Result<(), MetaError> {
         let Some(history) = self.overlay.load::<BucketHistory>(&self.keys.history(bucket))? else { return Ok(()) };
         self.overlay.delete(self.keys.schedules(bucket));
         let history = BucketHistory { window_ms: Some(0), has_schedules: false, reserved: 0, ..history };
@@ -111,7 +111,7 @@ impl CommandApplier<'_> {
     }
 
     /// Checks that the bucket exists, and returns its timeline with the clock advanced.
-    fn load_timeline(&self, bucket: BucketId) -> ApplyResult<BucketTimeline> {
+    fn load_advanced_timeline(&self, bucket: BucketId) -> ApplyResult<BucketTimeline> {
         let created_ms = match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Present { record, .. }) if !record.sealed => record.created_ms,
             _ => return Err(Rejection::UnknownBucket.into()),
@@ -121,7 +121,7 @@ impl CommandApplier<'_> {
         Ok(timeline.with_creation_time(created_ms))
     }
 
-    fn put_timeline(&mut self, timeline: &BucketTimeline) -> Result<(), MetaError> {
+    fn put_or_delete_timeline(&mut self, timeline: &BucketTimeline) -> Result<(), MetaError> {
         let db_key = self.keys.history(timeline.bucket);
         if timeline.needs_no_record() {
             self.overlay.delete(db_key);

@@ -8,14 +8,14 @@ use cairn_storage_api::meta::record::UsageAmount;
 
 use crate::apply::ledger::{HeldContent, HoldChange};
 use crate::apply::quota::usage_of_version;
-use crate::apply::{ApplyResult, CommandApplier, check_object_key, decrease, increase};
+use crate::apply::{ApplyResult, CommandApplier, add_saturating, check_object_key, subtract_saturating};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_mark};
 use crate::schema::{DbKey, MetaCf};
-use crate::stored::history::{BucketHistory, EncodedRow, HistoryRow};
+use crate::stored::history::{BucketHistory, EncodedHistoryRow, HistoryRow};
 use crate::stored::{self, PresenceFlag, VersionHead};
 
 /// The most rows that one command purges.
@@ -80,7 +80,7 @@ impl CommandApplier<'_> {
         history: &BucketHistory,
         ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
-    ) -> Result<Option<EncodedRow>, MetaError> {
+    ) -> Result<Option<EncodedHistoryRow>, MetaError> {
         if history.top < mark {
             return Ok(None);
         }
@@ -104,9 +104,9 @@ impl CommandApplier<'_> {
         let db_key = self.current_version_key(object);
         let encoded = if exists { self.overlay.get(&db_key)? } else { None };
         let head = encoded.as_ref().map(|bytes| stored::decode::<VersionHead>(bytes, &db_key.bytes)).transpose()?;
-        self.put_history_row(object, mark, &EncodedRow(encoded.unwrap_or_default()))?;
+        self.put_history_row(object, mark, &EncodedHistoryRow(encoded.unwrap_or_default()))?;
         if head.is_none() {
-            self.record_gap(object)?;
+            self.record_gap_if_anchor(object)?;
         }
         let history = &mut timeline.history;
         history.top = history.top.max(mark);
@@ -116,7 +116,7 @@ impl CommandApplier<'_> {
         if let Some(head) = &head {
             self.count_history_row(history, object, HoldChange::Hold, head)?;
         }
-        self.put_timeline(&timeline)?;
+        self.put_or_delete_timeline(&timeline)?;
         Ok(head)
     }
 
@@ -124,7 +124,7 @@ impl CommandApplier<'_> {
         &mut self,
         ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
-        row: &EncodedRow,
+        row: &EncodedHistoryRow,
     ) -> Result<(), MetaError> {
         self.overlay.put(self.keys.history_row(bucket, key.as_bytes(), mark), row)?;
         self.overlay.put(self.keys.row_index_entry(bucket, mark, key.as_bytes()), &PresenceFlag)
@@ -155,7 +155,7 @@ impl CommandApplier<'_> {
         head: &VersionHead,
     ) -> Result<(), MetaError> {
         let UsageAmount { objects, bytes } = usage_of_version(head);
-        let adjust = if change == HoldChange::Hold { increase } else { decrease };
+        let adjust = if change == HoldChange::Hold { add_saturating } else { subtract_saturating };
         adjust(&mut history.objects, objects);
         adjust(&mut history.bytes, bytes);
         self.account_for_content(object, change, HeldContent::for_history_row(head))
@@ -165,7 +165,7 @@ impl CommandApplier<'_> {
     /// absence if there is a later version, so that no earlier mark falls through to that.
     pub(super) fn purge_key_history(&mut self, object: ObjectRef<'_>, limit: u32) -> ApplyResult<CommandOutcome> {
         check_object_key(object.key)?;
-        let mut timeline = self.load_timeline(object.bucket)?;
+        let mut timeline = self.load_advanced_timeline(object.bucket)?;
         let limit = limit.clamp(1, MAX_PURGED_ROWS);
         // The first row may be the one that the previous command left.
         let rows =
@@ -181,7 +181,7 @@ impl CommandApplier<'_> {
             let mark = parse_row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
             self.delete_history_row(object, mark);
             self.release_last_tags(object, mark, None)?;
-            self.move_gap(object, mark, None)?;
+            self.move_or_delete_gap(object, mark, None)?;
             if let HistoryRow(Some(head)) = stored::decode::<HistoryRow<VersionHead>>(&value, &raw)? {
                 self.release_history_row(&mut timeline.history, object, &head)?;
                 taken += 1;
@@ -191,9 +191,9 @@ impl CommandApplier<'_> {
         let exists = self.overlay.contains(&self.current_version_key(object))?;
         if let Some(mark) = last_mark {
             if more || exists {
-                self.put_history_row(object, mark, &EncodedRow::default())?;
+                self.put_history_row(object, mark, &EncodedHistoryRow::default())?;
             }
-            self.put_timeline(&timeline)?;
+            self.put_or_delete_timeline(&timeline)?;
         }
         if !more && exists {
             // Otherwise the marks since the key's last change would still show it, and save it again when it changes.

@@ -29,7 +29,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         require_valid(is_valid_snapshot_name(&schedule.name) && schedule.name.len() <= MAX_SCHEDULE_NAME_LEN)?;
         require_valid(schedule.every_ms >= MIN_PERIOD_MS && schedule.keep >= 1)?;
-        let timeline = self.load_timeline(bucket)?;
+        let timeline = self.load_advanced_timeline(bucket)?;
         let StoredSchedules(mut schedules) = self.load_schedules(bucket)?;
         match schedules.iter_mut().find(|(other, _)| other.name == schedule.name) {
             Some((other, _)) => *other = schedule.clone(),
@@ -44,23 +44,23 @@ impl CommandApplier<'_> {
         if schedules.len() > MAX_SCHEDULES || others.count() as u64 + reserved > MAX_SNAPSHOTS as u64 {
             return Err(Rejection::LimitExceeded.into());
         }
-        self.replace_schedules(timeline, &StoredSchedules(schedules))
+        self.put_schedules_and_prune(timeline, &StoredSchedules(schedules))
     }
 
     /// Applies `HistoryCommand::DeleteSchedule`.
     pub(super) fn delete_schedule(&mut self, bucket: BucketId, name: &str) -> ApplyResult<CommandOutcome> {
-        let timeline = self.load_timeline(bucket)?;
+        let timeline = self.load_advanced_timeline(bucket)?;
         let StoredSchedules(mut schedules) = self.load_schedules(bucket)?;
         let index = schedules.iter().position(|(schedule, _)| schedule.name == name);
         schedules.remove(index.ok_or(Rejection::History(HistoryError::NoSuchSchedule))?);
-        self.replace_schedules(timeline, &StoredSchedules(schedules))
+        self.put_schedules_and_prune(timeline, &StoredSchedules(schedules))
     }
 
     fn load_schedules(&self, bucket: BucketId) -> Result<StoredSchedules, MetaError> {
         Ok(self.overlay.load(&self.keys.schedules(bucket))?.unwrap_or_default())
     }
 
-    pub(super) fn replace_schedules(
+    pub(super) fn put_schedules_and_prune(
         &mut self,
         mut timeline: BucketTimeline,
         schedules: &StoredSchedules,
@@ -72,12 +72,12 @@ impl CommandApplier<'_> {
             false => self.overlay.delete(db_key),
         }
         self.prune_snapshots(&mut timeline)?;
-        self.put_timeline(&timeline)?;
+        self.put_or_delete_timeline(&timeline)?;
         Ok(CommandOutcome::Done)
     }
 
     /// Takes a snapshot for each schedule that has none in the current period. Returns whether any was due.
-    pub(super) fn run_schedules(&mut self, timeline: &mut BucketTimeline) -> Result<bool, MetaError> {
+    pub(super) fn take_due_snapshots(&mut self, timeline: &mut BucketTimeline) -> Result<bool, MetaError> {
         let bucket = timeline.bucket;
         let now_ms = self.timestamp_ms;
         let mut schedules = self.load_schedules(bucket)?;

@@ -11,12 +11,12 @@ use crate::testing::delete_objects_command;
 
 fn group_at_level_5() -> GroupRig {
     let mut rig = history_group();
-    rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
     rig
 }
 
 fn apply_all(rig: &mut GroupRig, commands: impl IntoIterator<Item = Command>) {
-    let envelopes = commands.into_iter().map(|command| rig.envelope(command)).collect();
+    let envelopes = commands.into_iter().map(|command| rig.next_envelope(command)).collect();
     assert!(rig.apply(envelopes).iter().all(Result::is_ok));
 }
 
@@ -155,7 +155,7 @@ fn listings_and_deleted_keys_match_copies_of_a_bucket_whose_level_rises() {
                 run_history(&mut rig, HistoryCommand::Purge { bucket: BUCKET, key, limit: 100 }).unwrap();
             }
             copies.push((advance_one_second(&mut rig), present.clone()));
-            rig.run(Command::CollectGarbage { limit: 1 + random(200) as u32, grace_ms: 0 }).unwrap();
+            rig.apply_command(Command::CollectGarbage { limit: 1 + random(200) as u32, grace_ms: 0 }).unwrap();
             if round % 8 == 7 {
                 copies.retain(|(point, _)| read_at(&rig, "none", point).is_ok());
                 compare_with_copies(&rig, &copies, &present);
@@ -221,7 +221,7 @@ fn activity_counts_the_writes_and_deletes_within_the_window() {
         ["a", "a", "b"].iter().for_each(|key| rig.put_bytes(key, b"1"));
         let before = advance_one_second(&mut rig);
         let second = rig.now / 1000;
-        rig.run(delete_objects_command(&["a", "old", "missing"])).unwrap();
+        rig.apply_command(delete_objects_command(&["a", "old", "missing"])).unwrap();
         rig.put_bytes("c", b"1");
         advance_one_second(&mut rig);
         copy_all(&mut rig, &before, BUCKET);

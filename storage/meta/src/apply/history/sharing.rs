@@ -24,7 +24,7 @@ impl CommandApplier<'_> {
         match body {
             StoredBody::Empty | StoredBody::DeleteMarker => Ok(()),
             StoredBody::Inline(id) => self.add_holder(self.keys.body_holder_count(*id)),
-            StoredBody::Manifest(id) => self.share_body(body, *id).map(drop),
+            StoredBody::Manifest(id) => self.reference_or_copy_body(body, *id).map(drop),
         }
     }
 
@@ -63,8 +63,8 @@ impl CommandApplier<'_> {
         let holders = match self.overlay.load(&count_key)? {
             Some(HolderCount(holders)) => holders,
             None => {
-                let shared = self.overlay.load(&self.keys.shared_count())?.map_or(0, |HolderCount(shared)| shared);
-                self.overlay.put(self.keys.shared_count(), &HolderCount(shared.saturating_add(1)))?;
+                let shared = self.overlay.load(&self.keys.shared_count_key())?.map_or(0, |HolderCount(shared)| shared);
+                self.overlay.put(self.keys.shared_count_key(), &HolderCount(shared.saturating_add(1)))?;
                 1
             }
         };
@@ -76,7 +76,7 @@ impl CommandApplier<'_> {
         &mut self,
         count_key: impl FnOnce(&KeyBuilder) -> DbKey,
     ) -> Result<bool, MetaError> {
-        let total_key = self.keys.shared_count();
+        let total_key = self.keys.shared_count_key();
         let Some(HolderCount(shared)) = self.overlay.load(&total_key)? else { return Ok(false) };
         let count_key = count_key(&self.keys);
         match self.overlay.load(&count_key)? {

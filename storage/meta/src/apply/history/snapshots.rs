@@ -29,7 +29,7 @@ impl CommandApplier<'_> {
         lifetime_ms: Option<u64>,
     ) -> ApplyResult<CommandOutcome> {
         require_valid(is_valid_snapshot_name(name) && !matches!(kind, SnapshotKind::Scheduled(_)))?;
-        let mut timeline = self.load_timeline(bucket)?;
+        let mut timeline = self.load_advanced_timeline(bucket)?;
         if self.overlay.contains(&self.keys.snapshot(bucket, name))? {
             return Err(Rejection::Exists.into());
         }
@@ -50,7 +50,7 @@ impl CommandApplier<'_> {
         if let Some(replaced) = replaced {
             self.remove_snapshot(&mut timeline, &replaced)?;
         }
-        self.put_timeline(&timeline)?;
+        self.put_or_delete_timeline(&timeline)?;
         Ok(CommandOutcome::History(Box::new(HistoryOutcome::Snapshot(stored.snapshot))))
     }
 
@@ -72,14 +72,14 @@ impl CommandApplier<'_> {
 
     /// Applies `HistoryCommand::DeleteSnapshot`.
     pub(super) fn delete_snapshot(&mut self, bucket: BucketId, name: &str) -> ApplyResult<CommandOutcome> {
-        let mut timeline = self.load_timeline(bucket)?;
+        let mut timeline = self.load_advanced_timeline(bucket)?;
         let stored = self.load_snapshot(bucket, name)?;
         self.remove_snapshot(&mut timeline, &stored)?;
         if matches!(stored.snapshot.kind, SnapshotKind::Scheduled(_)) {
             // Its schedule reserves the place again.
             self.prune_snapshots(&mut timeline)?;
         }
-        self.put_timeline(&timeline)?;
+        self.put_or_delete_timeline(&timeline)?;
         Ok(CommandOutcome::Done)
     }
 
@@ -104,7 +104,7 @@ impl CommandApplier<'_> {
         history.newest_snapshot = history.newest_snapshot.max(Some(*mark));
         history.next_expiry_ms = history.next_expiry_ms.into_iter().chain(snapshot.expires_ms).min();
         self.overlay.put(self.keys.snapshot(timeline.bucket, &snapshot.name), stored)?;
-        self.overlay.put(self.keys.snapshot_order(timeline.bucket, *mark, &snapshot.name), &PresenceFlag)
+        self.overlay.put(self.keys.snapshot_order_key(timeline.bucket, *mark, &snapshot.name), &PresenceFlag)
     }
 
     pub(super) fn remove_snapshot(
@@ -115,7 +115,7 @@ impl CommandApplier<'_> {
         let bucket = timeline.bucket;
         let history = &mut timeline.history;
         self.overlay.delete(self.keys.snapshot(bucket, &snapshot.name));
-        self.overlay.delete(self.keys.snapshot_order(bucket, *mark, &snapshot.name));
+        self.overlay.delete(self.keys.snapshot_order_key(bucket, *mark, &snapshot.name));
         history.snapshots = subtract_or_zero(history.snapshots, 1);
         history.schedule_sweep_from(*mark);
         if history.newest_snapshot == Some(*mark) {

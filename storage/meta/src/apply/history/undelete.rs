@@ -12,7 +12,7 @@ use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, BucketUsage, 
 use cairn_storage_api::meta::undelete::{self, BEFORE_DELETE_SNAPSHOT};
 use cairn_storage_base::types::{BucketId, ClusterLevel, UnixMillis, UserId};
 
-use crate::apply::{ApplyResult, CommandApplier, increase, require_valid};
+use crate::apply::{ApplyResult, CommandApplier, add_saturating, require_valid};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
 use crate::overlay::StateReader;
@@ -30,10 +30,10 @@ impl CommandApplier<'_> {
         if self.committed_level()? < ClusterLevel::V5 {
             return Ok(false);
         }
-        let mut timeline = self.load_timeline(bucket)?;
-        let run: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run(bucket))?;
-        self.overlay.delete(self.keys.delete_run(bucket));
-        let Some(oldest_ms) = timeline.oldest_ms() else { return Ok(false) };
+        let mut timeline = self.load_advanced_timeline(bucket)?;
+        let run: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run_key(bucket))?;
+        self.overlay.delete(self.keys.delete_run_key(bucket));
+        let Some(oldest_ms) = timeline.oldest_readable_ms() else { return Ok(false) };
         let emptied_ms = match run.filter(|run| run.last_ms >= oldest_ms) {
             Some(run) => self.snapshot_before_deletes(&mut timeline, run.first_ms.max(oldest_ms))?,
             None => None,
@@ -47,7 +47,7 @@ impl CommandApplier<'_> {
             schedules: self.overlay.load(&self.keys.schedules(bucket))?.unwrap_or_default(),
             version_base: self.restore_state.version_base,
         };
-        self.replace_schedules(timeline, &StoredSchedules::default())?;
+        self.put_schedules_and_prune(timeline, &StoredSchedules::default())?;
         // Queued deletes must not reach the other site after an undelete.
         self.purge_replication(bucket, &mut 1)?;
         // The expiry of a feed cannot change the settings of a deleted bucket.
@@ -94,7 +94,7 @@ impl CommandApplier<'_> {
         }
         let retained = self.load_retained_bucket(bucket, incarnation)?;
 
-        self.end_retention(bucket, &retained);
+        self.delete_retained_bucket_rows(bucket, &retained);
         // The usage moves from the old owner's share to the new owner's.
         let usage: Option<BucketUsage> = self.overlay.load(&self.keys.bucket_usage(bucket))?;
         self.adjust_quota_share(bucket, usage.as_ref(), None)?;
@@ -107,7 +107,7 @@ impl CommandApplier<'_> {
         if old.owner != owner {
             self.set_quota(bucket, usage.map(|usage| usage.quota).filter(|quota| *quota != Quota::default()))?;
         }
-        increase(&mut self.state.statistics.buckets, 1);
+        add_saturating(&mut self.state.statistics.buckets, 1);
 
         let db_key = self.keys.setting(bucket, BucketSetting::Policy);
         if old.name != name
@@ -115,7 +115,10 @@ impl CommandApplier<'_> {
         {
             self.overlay.put(db_key, &StoredSetting(undelete::rename_bucket_in_policy(&policy, &old.name, name)))?;
         }
-        self.resume_replication(bucket, is_same && retained.version_base == self.restore_state.version_base)?;
+        self.resume_or_disable_replication(
+            bucket,
+            is_same && retained.version_base == self.restore_state.version_base,
+        )?;
 
         let db_key = self.keys.snapshot(bucket, BEFORE_DELETE_SNAPSHOT);
         if let Some(mut stored) = self.overlay.load::<StoredSnapshot>(&db_key)? {
@@ -124,12 +127,12 @@ impl CommandApplier<'_> {
             self.overlay.put(db_key, &stored)?;
         }
         // This also notes the snapshot's expiry in the history record.
-        self.replace_schedules(self.load_timeline(bucket)?, &retained.schedules)
+        self.put_schedules_and_prune(self.load_advanced_timeline(bucket)?, &retained.schedules)
     }
 
     /// Creates new queues for the bucket's replication rules. Unless `is_original`, it disables the rules: the bucket
     /// that has the old name, or the cluster from which the backup came, may write to the same destination.
-    fn resume_replication(&mut self, bucket: BucketId, is_original: bool) -> ApplyResult<()> {
+    fn resume_or_disable_replication(&mut self, bucket: BucketId, is_original: bool) -> ApplyResult<()> {
         let mut rules = crate::replication::load_replication_config(&self.overlay, &self.keys, bucket)?;
         if rules.rules.is_empty() {
             return Ok(());
@@ -189,16 +192,16 @@ impl CommandApplier<'_> {
     }
 
     fn discard_retained_bucket(&mut self, bucket: BucketId, retained: &RetainedBucket) -> Result<(), MetaError> {
-        self.end_retention(bucket, retained);
+        self.delete_retained_bucket_rows(bucket, retained);
         if let Some(stored) = self.overlay.load(&self.keys.snapshot(bucket, BEFORE_DELETE_SNAPSHOT))? {
             let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
             self.remove_snapshot(&mut timeline, &stored)?;
-            self.put_timeline(&timeline)?;
+            self.put_or_delete_timeline(&timeline)?;
         }
         self.queue_bucket_purge(bucket)
     }
 
-    fn end_retention(&mut self, bucket: BucketId, retained: &RetainedBucket) {
+    fn delete_retained_bucket_rows(&mut self, bucket: BucketId, retained: &RetainedBucket) {
         self.overlay.delete(self.keys.retained_bucket(bucket));
         self.overlay.delete(self.keys.retained_order(retained.expires_ms, bucket));
     }

@@ -14,7 +14,7 @@ const OWNER: UserId = UserId([9; 16]);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 fn submit<C: TypedCommand>(rig: &mut GroupRig, command: C) -> Result<C::Response, Rejection> {
-    rig.run(command.encode()).map(|outcome| C::decode(outcome).unwrap())
+    rig.apply_command(command.encode()).map(|outcome| C::decode(outcome).unwrap())
 }
 
 fn read<Q: TypedQuery>(rig: &GroupRig, query: Q) -> Q::Response {
@@ -24,21 +24,21 @@ fn read<Q: TypedQuery>(rig: &GroupRig, query: Q) -> Q::Response {
 /// Returns a bucket with a window of an hour and the objects `a` and `b`.
 fn group_with_window(level: ClusterLevel) -> GroupRig {
     let mut rig = GroupRig::with_bucket();
-    rig.run(Command::SetLevel { level }).unwrap();
+    rig.apply_command(Command::SetLevel { level }).unwrap();
     submit(&mut rig, HistoryCommand::SetWindow { bucket: BUCKET, window_ms: Some(HOUR_MS) }).unwrap();
-    rig.put_chunks("a", &[100]);
-    rig.put_chunks("b", &[200]);
+    rig.put_chunked_object("a", &[100]);
+    rig.put_chunked_object("b", &[200]);
     rig.now += 1000;
     rig
 }
 
 fn empty_and_delete_bucket(rig: &mut GroupRig) -> Option<DeletedBucket> {
-    rig.run(delete_objects_command(&["a", "b"])).unwrap();
+    rig.apply_command(delete_objects_command(&["a", "b"])).unwrap();
     begin_deletion(rig)
 }
 
 fn begin_deletion(rig: &mut GroupRig) -> Option<DeletedBucket> {
-    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
+    rig.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
     read(rig, queries::DeletedBucket { bucket: BUCKET }).map(|(bucket, _)| bucket)
 }
 
@@ -58,7 +58,7 @@ fn level_4_retains_nothing() {
 fn a_pause_starts_a_new_run_of_deletes_unless_the_bucket_is_already_empty() {
     for (first, since_ms) in [(&["a"][..], 0), (&["a", "b"], HOUR_MS / 4)] {
         let mut rig = group_with_window(ClusterLevel::V5);
-        rig.run(delete_objects_command(first)).unwrap();
+        rig.apply_command(delete_objects_command(first)).unwrap();
         rig.now += HOUR_MS / 4;
         assert_eq!(empty_and_delete_bucket(&mut rig).unwrap().emptied_ms, Some(rig.now - since_ms));
     }
@@ -68,7 +68,7 @@ fn a_pause_starts_a_new_run_of_deletes_unless_the_bucket_is_already_empty() {
 fn a_write_ends_a_short_run_of_deletes_but_not_a_mass_delete() {
     for (deletes, since_ms, later_writes) in [(10, 0, 0), (11, 5000, 1)] {
         let mut rig = group_with_window(ClusterLevel::V5);
-        rig.run(delete_objects_command(&vec!["a"; deletes])).unwrap();
+        rig.apply_command(delete_objects_command(&vec!["a"; deletes])).unwrap();
         rig.put_bytes("a", b"late");
         rig.now += 5000;
         let deleted = empty_and_delete_bucket(&mut rig).unwrap();
@@ -80,7 +80,7 @@ fn a_write_ends_a_short_run_of_deletes_but_not_a_mass_delete() {
 fn regular_cleanups_of_a_bucket_in_use_are_not_one_run() {
     let mut rig = group_with_window(ClusterLevel::V5);
     for _ in 0..3 {
-        rig.run(delete_objects_command(&["temporary"; 100])).unwrap();
+        rig.apply_command(delete_objects_command(&["temporary"; 100])).unwrap();
         rig.put_bytes("a", b"newer");
         rig.now += HOUR_MS / 12;
     }
@@ -96,7 +96,8 @@ fn a_deleted_bucket_counts_for_its_owner_until_it_expires_or_gets_a_new_owner() 
         let mut rig = group_with_window(ClusterLevel::V5);
         empty_and_delete_bucket(&mut rig);
         for user in [OWNER, other] {
-            rig.run(Command::Share { user, change: QuotaShareChange::Quota(Some(Quota::default())) }).unwrap();
+            rig.apply_command(Command::Share { user, change: QuotaShareChange::Quota(Some(Quota::default())) })
+                .unwrap();
         }
         assert_eq!(used(&rig), [300, 0]);
         rig.now += HOUR_MS + u64::from(expires);
@@ -129,7 +130,7 @@ fn schedules_and_replication_resume_but_a_renamed_bucket_does_not_replicate() {
     for (name, queued) in [(format!("bucket-{BUCKET}"), 1), ("new".to_owned(), 0)] {
         let mut rig = group_with_window(ClusterLevel::V5);
         let schedule = SnapshotSchedule { name: "often".to_owned(), every_ms: 1000, keep: 2 };
-        rig.run(delete_objects_command(&["a", "b"])).unwrap();
+        rig.apply_command(delete_objects_command(&["a", "b"])).unwrap();
         rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
         rig.set_setting(BucketSetting::Replication, Some(&rules)).unwrap();
         submit(&mut rig, HistoryCommand::PutSchedule { bucket: BUCKET, schedule: schedule.clone() }).unwrap();
@@ -149,7 +150,7 @@ fn schedules_and_replication_resume_but_a_renamed_bucket_does_not_replicate() {
 fn a_delayed_delete_does_not_free_the_name_of_an_undeleted_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let mut rig = GroupRig::for_root_group(dir.path());
-    rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+    rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
     let user = UserRecord { id: OWNER, root: false, ..crate::testing::test_user("owner") };
     submit(&mut rig, RootCommand::AddUser { user }).unwrap();
     let entry_of = |rig: &GroupRig| read(rig, queries::Directory { name: "b".to_owned() });

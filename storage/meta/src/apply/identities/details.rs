@@ -13,7 +13,7 @@ use cairn_storage_api::meta::record::{
 };
 
 use super::super::{ApplyResult, CommandApplier, require_valid};
-use super::{check_identity_name, check_limit};
+use super::{check_identity_name, require_within_limit};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::schema::{PolicyHolderId, parse_trailing_name};
@@ -78,18 +78,18 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         let (entity, name) = new.kind_and_name();
         let mut details = EntityDetails::NONE;
-        set_path(&mut details, path)?;
-        set_tags(&mut details, entity, tags)?;
+        validate_and_set_path(&mut details, path)?;
+        validate_and_merge_tags(&mut details, entity, tags)?;
         if details != EntityDetails::NONE {
             self.check_details_fit()?;
         }
         match new {
             NewEntity::User(user) => self.add_user(user)?,
-            NewEntity::Group(name) => self.put_group(name)?,
+            NewEntity::Group(name) => self.create_iam_group(name)?,
             NewEntity::Role(role) => self.add_role(role)?,
             NewEntity::Provider(provider) => self.add_provider(provider)?,
             NewEntity::Policy { name, text, description } => {
-                check_limit(description.len() <= MAX_ROLE_DESCRIPTION_LEN)?;
+                require_within_limit(description.len() <= MAX_ROLE_DESCRIPTION_LEN)?;
                 details.description.clone_from(description);
                 self.create_policy(name, text)?
             }
@@ -112,7 +112,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         let mut details = self.load_entity_details(entity, name)?;
         details.tags.retain(|(key, _)| !remove.iter().any(|removed_key| entity.is_same_tag_key(key, removed_key)));
-        set_tags(&mut details, entity, set)?;
+        validate_and_merge_tags(&mut details, entity, set)?;
         if !set.is_empty() {
             self.check_details_fit()?;
         }
@@ -131,7 +131,7 @@ impl CommandApplier<'_> {
         check_identity_name(new_name)?;
         let mut details = self.load_entity_details(entity, name)?;
         if let Some(path) = new_path {
-            set_path(&mut details, path)?;
+            validate_and_set_path(&mut details, path)?;
         }
         self.check_details_fit()?;
         if new_name != name {
@@ -193,7 +193,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         require_valid(!text.is_empty())?;
         let mut details = self.load_entity_details(IamEntityKind::Policy, name)?;
-        check_limit(text.len() <= MAX_POLICY_LEN && details.other_versions.len() + 1 < MAX_POLICY_VERSIONS)?;
+        require_within_limit(text.len() <= MAX_POLICY_LEN && details.other_versions.len() + 1 < MAX_POLICY_VERSIONS)?;
         let number = details.last_version.checked_add(1).ok_or(Rejection::LimitExceeded)?;
         self.check_details_fit()?;
 
@@ -273,7 +273,7 @@ impl CommandApplier<'_> {
     }
 
     fn check_details_fit(&self) -> ApplyResult<()> {
-        Ok(check_limit(self.load_identity_totals()?.bytes < MAX_IDENTITIES_LEN)?)
+        Ok(require_within_limit(self.load_identity_totals()?.bytes < MAX_IDENTITIES_LEN)?)
     }
 
     fn put_entity_details(
@@ -287,20 +287,24 @@ impl CommandApplier<'_> {
     }
 }
 
-fn set_path(details: &mut EntityDetails, path: &str) -> Result<(), Rejection> {
+fn validate_and_set_path(details: &mut EntityDetails, path: &str) -> Result<(), Rejection> {
     require_valid(path.len() <= MAX_IAM_PATH_LEN && path.starts_with('/') && path.ends_with('/'))?;
     details.path = path.to_owned().into();
     Ok(())
 }
 
-fn set_tags(details: &mut EntityDetails, entity: IamEntityKind, tags: &[(String, String)]) -> Result<(), Rejection> {
+fn validate_and_merge_tags(
+    details: &mut EntityDetails,
+    entity: IamEntityKind,
+    tags: &[(String, String)],
+) -> Result<(), Rejection> {
     for (key, value) in tags {
         require_valid(
             (1..=MAX_TAG_KEY_LEN).contains(&key.chars().count()) && value.chars().count() <= MAX_TAG_VALUE_LEN,
         )?;
         details.tags.retain(|(other, _)| !entity.is_same_tag_key(key, other));
         details.tags.push((key.clone(), value.clone()));
-        check_limit(details.tags.len() <= MAX_ENTITY_TAGS)?;
+        require_within_limit(details.tags.len() <= MAX_ENTITY_TAGS)?;
     }
     details.tags.sort_unstable();
     Ok(())

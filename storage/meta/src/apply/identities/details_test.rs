@@ -168,7 +168,7 @@ fn iam_rejects_a_command_if_the_entity_changed_since_authorization() {
             root.run(command).unwrap();
         }
         let command = RootCommand::AddKey { key: new_access_key("further", "ann") };
-        assert_eq!(root.rig.run(Command::Iam { judged: Some(authorized.clone().into()), command }), expected);
+        assert_eq!(root.rig.apply_command(Command::Iam { judged: Some(authorized.clone().into()), command }), expected);
         assert_eq!(root.user_table().keys.len(), usize::from(expected.is_ok()));
     }
 }
@@ -176,7 +176,7 @@ fn iam_rejects_a_command_if_the_entity_changed_since_authorization() {
 #[test]
 fn iam_rejects_a_name_that_differs_only_in_case() {
     let mut root = IdentityRig::new();
-    let mut iam = |command| root.rig.run(Command::Iam { judged: None, command });
+    let mut iam = |command| root.rig.apply_command(Command::Iam { judged: None, command });
     for entity in [IamEntityKind::User, IamEntityKind::Group, IamEntityKind::Role, IamEntityKind::Policy] {
         iam(create_command(entity, "eve", "/")).unwrap();
         assert_eq!(iam(create_command(entity, "Eve", "/")), Err(Rejection::Exists), "{entity:?}");

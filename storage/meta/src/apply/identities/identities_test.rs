@@ -51,7 +51,7 @@ impl IdentityRig {
     }
 
     fn run(&mut self, command: RootCommand) -> ApplyOutcome {
-        self.rig.run(Command::Root(command))
+        self.rig.apply_command(Command::Root(command))
     }
 
     fn add_user(&mut self, name: &str) -> ApplyOutcome {
@@ -496,7 +496,7 @@ fn the_encoded_forms_of_the_commands_are_frozen() {
 fn a_metadata_group_rejects_identity_commands() {
     let mut other = GroupRig::new();
     for command in one_of_each_command() {
-        assert_eq!(other.run(Command::Root(command)), Err(Rejection::Invalid));
+        assert_eq!(other.apply_command(Command::Root(command)), Err(Rejection::Invalid));
     }
 }
 

@@ -27,13 +27,13 @@ impl CommandApplier<'_> {
     pub(super) fn put_policy(&mut self, name: &str, text: &str) -> ApplyResult<CommandOutcome> {
         check_identity_name(name)?;
         require_valid(!text.is_empty())?;
-        check_limit(text.len() <= MAX_POLICY_LEN)?;
+        require_within_limit(text.len() <= MAX_POLICY_LEN)?;
         let db_key = self.keys.policy(name);
         let old: Option<NamedPolicy> = self.overlay.load(&db_key)?;
         if old.as_ref().is_some_and(|old| old.text == text) {
             return Ok(CommandOutcome::Done);
         }
-        check_limit(old.is_some() || self.load_identity_totals()?.policies < MAX_POLICIES)?;
+        require_within_limit(old.is_some() || self.load_identity_totals()?.policies < MAX_POLICIES)?;
 
         let name = name.to_owned();
         let text = text.to_owned();
@@ -66,13 +66,13 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `RootCommand::PutGroup`: creates an IAM group.
-    pub(super) fn put_group(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
+    pub(super) fn create_iam_group(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
         check_identity_name(name)?;
         let db_key = self.keys.iam_group(name);
         if self.overlay.contains(&db_key)? {
             return Err(Rejection::Exists.into());
         }
-        check_limit(self.load_identity_totals()?.groups < MAX_IAM_GROUPS)?;
+        require_within_limit(self.load_identity_totals()?.groups < MAX_IAM_GROUPS)?;
         self.put_identity_record(
             db_key,
             Some(&IamGroup { name: name.to_owned(), created_ms: self.timestamp_ms, ..IamGroup::default() }),
@@ -81,7 +81,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `RootCommand::RemoveGroup`: removes an IAM group that has no members or policies.
-    pub(super) fn remove_group(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
+    pub(super) fn remove_empty_iam_group(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
         let group = self.load_iam_group(name)?;
         if !group.members.is_empty() || !group.policies.is_empty() || !group.inline.is_empty() {
             return Err(Rejection::InUse.into());
@@ -96,14 +96,14 @@ impl CommandApplier<'_> {
         let group = self.load_iam_group(group)?;
         let user = self.find_user_id(user)?;
         if member && !group.members.contains(&user) {
-            check_limit(
+            require_within_limit(
                 self.overlay.scan(&self.keys.memberships_of(user), MAX_GROUPS_PER_USER)?.len() < MAX_GROUPS_PER_USER,
             )?;
         }
-        self.put_membership(group, user, member)
+        self.add_or_remove_member(group, user, member)
     }
 
-    fn put_membership(&mut self, mut group: IamGroup, user: UserId, member: bool) -> ApplyResult<CommandOutcome> {
+    fn add_or_remove_member(&mut self, mut group: IamGroup, user: UserId, member: bool) -> ApplyResult<CommandOutcome> {
         insert_or_remove_sorted(&mut group.members, user, member);
         self.put_identity_record(self.keys.iam_group(&group.name), Some(&group))?;
         let index_key = self.keys.group_by_member(user, &group.name);
@@ -133,7 +133,7 @@ impl CommandApplier<'_> {
         }
         self.change_policies(holder, |policies, _| {
             insert_or_remove_sorted(policies, policy.to_owned(), attached);
-            check_limit(!attached || policies.len() <= MAX_ATTACHED_POLICIES)
+            require_within_limit(!attached || policies.len() <= MAX_ATTACHED_POLICIES)
         })?;
         match attached {
             true => self.overlay.put(index_key, &PolicyAttachment { builtin })?,
@@ -156,7 +156,9 @@ impl CommandApplier<'_> {
             if let Some(text) = text {
                 let index = inline.partition_point(|(other, _)| other.as_str() < name);
                 inline.insert(index, (name.to_owned(), text.clone()));
-                check_limit(inline.iter().map(|(_, text)| text.len()).sum::<usize>() <= MAX_INLINE_POLICIES_LEN)?;
+                require_within_limit(
+                    inline.iter().map(|(_, text)| text.len()).sum::<usize>() <= MAX_INLINE_POLICIES_LEN,
+                )?;
             }
             Ok(())
         })
@@ -183,11 +185,11 @@ impl CommandApplier<'_> {
         if self.is_access_key_taken(&key.access_key)? {
             return Err(Rejection::Exists.into());
         }
-        check_limit(
+        require_within_limit(
             self.overlay.scan(&self.keys.access_keys_of(key.user), MAX_KEYS_PER_USER)?.len() < MAX_KEYS_PER_USER,
         )?;
         let key = AccessKey { created_ms: self.timestamp_ms, ..key.clone() };
-        self.put_identity_record(self.keys.access_key(&key.access_key), Some(&key))?;
+        self.put_identity_record(self.keys.access_key_record(&key.access_key), Some(&key))?;
         self.overlay.put(self.keys.access_key_by_user(key.user, &key.access_key), &PresenceFlag)?;
         Ok(CommandOutcome::Done)
     }
@@ -208,7 +210,7 @@ impl CommandApplier<'_> {
             ..old
         };
         check_access_key_limits(&key)?;
-        self.put_identity_record(self.keys.access_key(access_key), Some(&key))
+        self.put_identity_record(self.keys.access_key_record(access_key), Some(&key))
     }
 
     /// Applies `RootCommand::RemoveKey`: removes an additional access key.
@@ -223,7 +225,7 @@ impl CommandApplier<'_> {
         require_valid(secret_keys.iter().all(is_valid))?;
         let users = self.total_user_bytes()?;
         let max_growth = (secret_keys.len() * MAX_SECRET_KEY_LEN) as u64;
-        check_limit(users + self.load_identity_totals()?.bytes + max_growth <= MAX_RESEALED_TABLE_LEN)?;
+        require_within_limit(users + self.load_identity_totals()?.bytes + max_growth <= MAX_RESEALED_TABLE_LEN)?;
 
         self.update_identity_totals(|totals| totals.users = Some(users))?;
         let mut taken = 0;
@@ -236,11 +238,11 @@ impl CommandApplier<'_> {
                     self.put_user(&UserRecord { secret_key: new.clone(), ..user })?;
                     taken += 1;
                 }
-            } else if let Some(key) = self.overlay.load::<AccessKey>(&self.keys.access_key(access_key))?
+            } else if let Some(key) = self.overlay.load::<AccessKey>(&self.keys.access_key_record(access_key))?
                 && is_old(&key.secret_key)
             {
                 let key = AccessKey { secret_key: new.clone(), ..key };
-                self.put_identity_with_limit(u64::MAX, self.keys.access_key(access_key), Some(&key))?;
+                self.put_identity_with_limit(u64::MAX, self.keys.access_key_record(access_key), Some(&key))?;
                 taken += 1;
             }
         }
@@ -253,7 +255,7 @@ impl CommandApplier<'_> {
         let secret_key = secret_key.to_owned();
         let Some(id) = self.overlay.load::<UserId>(&self.keys.user_by_access_key(access_key))? else {
             let key = AccessKey { secret_key, ..self.load_additional_key(access_key)? };
-            return self.put_identity_record(self.keys.access_key(access_key), Some(&key));
+            return self.put_identity_record(self.keys.access_key_record(access_key), Some(&key));
         };
         let old = self.load_user(id)?;
         require_valid(!old.root)?;
@@ -277,7 +279,7 @@ impl CommandApplier<'_> {
 
     fn delete_access_key(&mut self, user: UserId, access_key: &str) -> ApplyResult<CommandOutcome> {
         self.overlay.delete(self.keys.access_key_by_user(user, access_key));
-        self.put_identity_record::<AccessKey>(self.keys.access_key(access_key), None)
+        self.put_identity_record::<AccessKey>(self.keys.access_key_record(access_key), None)
     }
 
     /// Applies `RootCommand::RemoveBareUser`: removes a user that has no policies, IAM groups or additional keys.
@@ -299,7 +301,7 @@ impl CommandApplier<'_> {
         for name in self.list_indexed_names(&self.keys.memberships_of(user))? {
             let key = self.keys.iam_group(&name);
             let group = self.overlay.load(&key)?.ok_or_else(|| MetaError::corrupt("group membership", &key.bytes))?;
-            self.put_membership(group, user, false)?;
+            self.add_or_remove_member(group, user, false)?;
         }
         for policy in self.load_user_rights(user)?.policies {
             self.overlay.delete(self.keys.attachment(&policy, PolicyHolderId::User(user)));
@@ -311,7 +313,7 @@ impl CommandApplier<'_> {
     /// Whether the access key is in use, as either a primary or an additional key.
     pub(super) fn is_access_key_taken(&self, access_key: &str) -> Result<bool, MetaError> {
         Ok(self.overlay.contains(&self.keys.user_by_access_key(access_key))?
-            || self.overlay.contains(&self.keys.access_key(access_key))?)
+            || self.overlay.contains(&self.keys.access_key_record(access_key))?)
     }
 
     pub(super) fn find_user_id(&self, name: &str) -> ApplyResult<UserId> {
@@ -324,7 +326,7 @@ impl CommandApplier<'_> {
 
     fn load_additional_key(&self, access_key: &str) -> ApplyResult<AccessKey> {
         require_valid(!self.overlay.contains(&self.keys.user_by_access_key(access_key))?)?;
-        Ok(self.overlay.load(&self.keys.access_key(access_key))?.ok_or(Rejection::NoSuchAccessKey)?)
+        Ok(self.overlay.load(&self.keys.access_key_record(access_key))?.ok_or(Rejection::NoSuchAccessKey)?)
     }
 
     fn load_user_rights(&self, user: UserId) -> Result<UserRights, MetaError> {
@@ -392,7 +394,7 @@ impl CommandApplier<'_> {
         let old = len(old);
         let new = len(new);
         let bytes = subtract_or_zero(self.load_identity_totals()?.bytes, old).saturating_add(new);
-        check_limit(new <= old || bytes <= max_bytes)?;
+        require_within_limit(new <= old || bytes <= max_bytes)?;
 
         self.advance_user_epoch()?;
         match value {
@@ -406,7 +408,7 @@ impl CommandApplier<'_> {
     /// records.
     pub(super) fn check_user_fits(&mut self, user: &UserRecord) -> ApplyResult<()> {
         let users = self.total_user_bytes()?;
-        check_limit(users + stored::encode(user)?.len() as u64 <= MAX_USERS_LEN)?;
+        require_within_limit(users + stored::encode(user)?.len() as u64 <= MAX_USERS_LEN)?;
         self.update_identity_totals(|totals| totals.users = Some(users))?;
         Ok(())
     }
@@ -464,7 +466,7 @@ impl CommandApplier<'_> {
 }
 
 /// Returns `Err(Rejection::LimitExceeded)` unless `condition`.
-fn check_limit(condition: bool) -> Result<(), Rejection> {
+fn require_within_limit(condition: bool) -> Result<(), Rejection> {
     if condition { Ok(()) } else { Err(Rejection::LimitExceeded) }
 }
 
@@ -474,7 +476,7 @@ fn check_identity_name(name: &str) -> Result<(), Rejection> {
 
 fn check_access_key_limits(key: &AccessKey) -> Result<(), Rejection> {
     require_valid(key.description.len() <= MAX_KEY_DESCRIPTION_LEN)?;
-    check_limit(key.policy.as_ref().is_none_or(|policy| policy.len() <= MAX_INLINE_POLICIES_LEN))
+    require_within_limit(key.policy.as_ref().is_none_or(|policy| policy.len() <= MAX_INLINE_POLICIES_LEN))
 }
 
 /// Inserts `item` into a sorted list if `is_present`, and otherwise removes it.

@@ -6,7 +6,7 @@ use cairn_storage_api::meta::record::{
 };
 
 use super::super::{ApplyResult, CommandApplier, require_valid};
-use super::check_limit;
+use super::require_within_limit;
 use crate::overlay::StateReader;
 
 impl CommandApplier<'_> {
@@ -14,7 +14,7 @@ impl CommandApplier<'_> {
         if self.overlay.contains(&self.keys.provider(&provider.name))? {
             return Err(Rejection::Exists.into());
         }
-        check_limit(self.overlay.scan(&self.keys.providers(), MAX_PROVIDERS)?.len() < MAX_PROVIDERS)?;
+        require_within_limit(self.overlay.scan(&self.keys.providers(), MAX_PROVIDERS)?.len() < MAX_PROVIDERS)?;
         self.put_provider(&OidcProvider { created_ms: self.timestamp_ms, ..provider.clone() })
     }
 
@@ -49,7 +49,7 @@ impl CommandApplier<'_> {
         let OidcProvider { name, client_ids, thumbprints, .. } = provider;
         let mut texts = client_ids.iter().chain(thumbprints).chain([name]);
         require_valid(texts.all(|text| (1..=MAX_PROVIDER_TEXT_LEN).contains(&text.len())))?;
-        check_limit(client_ids.len() <= MAX_CLIENT_IDS && thumbprints.len() <= MAX_THUMBPRINTS)?;
+        require_within_limit(client_ids.len() <= MAX_CLIENT_IDS && thumbprints.len() <= MAX_THUMBPRINTS)?;
         self.put_identity_record(self.keys.provider(name), Some(provider))
     }
 }

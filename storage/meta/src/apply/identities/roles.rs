@@ -4,7 +4,7 @@ use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
 use cairn_storage_api::meta::record::{IamEntityKind, IamRole, MAX_POLICY_LEN, MAX_ROLE_DESCRIPTION_LEN, RoleChange};
 
 use super::super::{ApplyResult, CommandApplier, require_valid};
-use super::{check_identity_name, check_limit};
+use super::{check_identity_name, require_within_limit};
 use crate::overlay::StateReader;
 
 impl CommandApplier<'_> {
@@ -51,5 +51,5 @@ impl CommandApplier<'_> {
 
 fn check_role_limits(role: &IamRole) -> Result<(), Rejection> {
     require_valid(!role.trust.is_empty())?;
-    check_limit(role.trust.len() <= MAX_POLICY_LEN && role.description.len() <= MAX_ROLE_DESCRIPTION_LEN)
+    require_within_limit(role.trust.len() <= MAX_POLICY_LEN && role.description.len() <= MAX_ROLE_DESCRIPTION_LEN)
 }

@@ -39,7 +39,7 @@ impl CommandApplier<'_> {
         replica: Option<&ReplicaProvenance>,
         arrival: &ReplicaArrival,
     ) -> ApplyResult<CommandOutcome> {
-        self.check_level(command.required_level())?;
+        self.require_committed_level(command.required_level())?;
         if let (_, VersionPosition::Present(record)) = self.validate_arrival(object, replica, arrival)? {
             if let Command::CompleteUpload { upload, .. } = command {
                 self.abort_upload(object, *upload)?;
@@ -48,7 +48,7 @@ impl CommandApplier<'_> {
         }
         let mut outcome = self.apply_command(command)?;
         let CommandOutcome::Version(record) = &mut outcome else { return Ok(outcome) };
-        Ok(self.finish_arrival(object, record, replica)?.unwrap_or(outcome))
+        Ok(self.mark_replica_or_queue_import(object, record, replica)?.unwrap_or(outcome))
     }
 
     /// Applies `ReplicationCommand::ReceiveMarker`.
@@ -85,7 +85,9 @@ impl CommandApplier<'_> {
             }
         }
         let deletion = DeleteOutcome::Marked { version: marker.version, null: marker.null };
-        Ok(self.finish_arrival(object, &mut marker, replica)?.unwrap_or(CommandOutcome::Deletions(vec![Ok(deletion)])))
+        Ok(self
+            .mark_replica_or_queue_import(object, &mut marker, replica)?
+            .unwrap_or(CommandOutcome::Deletions(vec![Ok(deletion)])))
     }
 
     /// `Rejection::Invalid` for a replica whose origin is malformed, or whose bucket's versioning is not enabled.
@@ -108,7 +110,7 @@ impl CommandApplier<'_> {
 
     /// Marks a stored arrival as a replica, or queues an imported one. If it went beneath a newer version, returns an
     /// outcome that emits no event, because the key's state has not changed.
-    fn finish_arrival(
+    fn mark_replica_or_queue_import(
         &mut self,
         object: ObjectRef<'_>,
         record: &mut VersionRecord,
@@ -146,7 +148,8 @@ impl CommandApplier<'_> {
         value: &ReplicatedMetadata,
     ) -> ApplyResult<CommandOutcome> {
         self.require_live_bucket(object.bucket)?;
-        let lineage = Lineage::from_record(&self.load_version(object, version)?.ok_or(Rejection::SourceChanged)?.1);
+        let lineage =
+            Lineage::from_record(&self.load_non_marker_version(object, version)?.ok_or(Rejection::SourceChanged)?.1);
         let (field, stored_revision) = match value {
             ReplicatedMetadata::Tags { .. } => (ReplicatedField::Tags, lineage.tags),
             ReplicatedMetadata::LegalHold(_) => (ReplicatedField::LegalHold, lineage.legal_hold),

@@ -6,7 +6,7 @@ use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::replication::{ReplicationDestination, ReplicationVerification};
 use cairn_storage_base::types::{BucketId, VersionId};
 
-use super::super::{ApplyResult, CommandApplier, decrease, increase};
+use super::super::{ApplyResult, CommandApplier, add_saturating, subtract_saturating};
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::schema::replication::ReplicationQueueId;
@@ -27,12 +27,12 @@ impl CommandApplier<'_> {
         if new == old || !self.is_lineage_enabled()? {
             Ok(())
         } else {
-            self.overlay.put(self.keys.queue_audit(queue), &new)
+            self.overlay.put(self.keys.queue_audit_key(queue), &new)
         }
     }
 
     fn load_queue_audit(&self, queue: ReplicationQueueId) -> Result<QueueAudit, MetaError> {
-        Ok(self.overlay.load(&self.keys.queue_audit(queue))?.unwrap_or_default())
+        Ok(self.overlay.load(&self.keys.queue_audit_key(queue))?.unwrap_or_default())
     }
 
     pub(super) fn load_omission(
@@ -58,8 +58,8 @@ impl CommandApplier<'_> {
         self.clear_omission(queue, key, version)?;
         self.overlay.put(self.keys.omission(queue, key, version), &reason)?;
         self.update_queue_audit(queue, |audit| {
-            increase(audit.counter_mut(reason), 1);
-            increase(&mut audit.skips, 1);
+            add_saturating(audit.counter_mut(reason), 1);
+            add_saturating(&mut audit.skips, 1);
         })
     }
 
@@ -71,7 +71,7 @@ impl CommandApplier<'_> {
     ) -> Result<(), MetaError> {
         let Some(reason) = self.load_omission(queue, key, version)? else { return Ok(()) };
         self.overlay.delete(self.keys.omission(queue, key, version));
-        self.update_queue_audit(queue, |audit| decrease(audit.counter_mut(reason), 1))
+        self.update_queue_audit(queue, |audit| subtract_saturating(audit.counter_mut(reason), 1))
     }
 
     /// Applies `ReplicationCommand::Verified`.
@@ -91,7 +91,7 @@ impl CommandApplier<'_> {
         }
         audit.verified = Some((self.log_position, ReplicationVerification { at_ms: self.timestamp_ms, differences }));
         (audit.target_site, audit.target_replaced, audit.restored) = (site, false, false);
-        self.overlay.put(self.keys.queue_audit(queue), &audit)?;
+        self.overlay.put(self.keys.queue_audit_key(queue), &audit)?;
         Ok(CommandOutcome::Done)
     }
 

@@ -57,7 +57,7 @@ impl CommandApplier<'_> {
             record.attributes.set_label(VersionLabel::Replication, None);
         }
         if let Some(mut replication) = self.load_replication_state(object.bucket)? {
-            let rules = self.replication_rules(object.bucket)?;
+            let rules = self.load_replication_rules(object.bucket)?;
             if self.queue_new_version(&mut replication.queues, &rules, object.key, record)? {
                 self.put_replication_state(object.bucket, &replication)?;
                 record.attributes.set_label(VersionLabel::Replication, Some(ReplicationStatus::Pending.encode()));
@@ -100,10 +100,10 @@ impl CommandApplier<'_> {
         field: ReplicatedField,
         changed_ms: Option<UnixMillis>,
     ) -> ApplyResult<CommandOutcome> {
-        let before = if self.is_lineage_enabled()? { self.load_version(object, version)? } else { None };
+        let before = if self.is_lineage_enabled()? { self.load_non_marker_version(object, version)? } else { None };
         let outcome = self.apply_command(command)?;
         if let Some((_, before)) = before
-            && let Some((db_key, mut record)) = self.load_version(object, version)?
+            && let Some((db_key, mut record)) = self.load_non_marker_version(object, version)?
         {
             // Two sites that may not read each other's retentions would otherwise send this back and forth.
             if matches!(field, ReplicatedField::Retention) && before == record {
@@ -127,7 +127,7 @@ impl CommandApplier<'_> {
     pub(super) fn queue_metadata_change(&mut self, object: ObjectRef<'_>, version: VersionId) -> Result<(), MetaError> {
         let Some(mut replication) = self.load_replication_state(object.bucket)? else { return Ok(()) };
         let Some((db_key, record)) = self.load_version_or_marker_by_id(object, version)? else { return Ok(()) };
-        let rules = self.replication_rules(object.bucket)?;
+        let rules = self.load_replication_rules(object.bucket)?;
         let key = object.key;
         let is_current = db_key == self.current_version_key(object);
         let mut is_queued = false;
@@ -202,7 +202,7 @@ impl CommandApplier<'_> {
         changes: impl Iterator<Item = (&'k str, VersionDelta)>,
     ) -> Result<(), MetaError> {
         let Some(mut replication) = self.load_replication_state(bucket)? else { return Ok(()) };
-        let rules = self.replication_rules(bucket)?;
+        let rules = self.load_replication_rules(bucket)?;
         let mut is_queued = false;
         for (key, change) in changes {
             match change {

@@ -10,7 +10,7 @@ use cairn_storage_api::meta::replication::{
 };
 use cairn_storage_base::types::VersionId;
 
-use super::testing::{TAGS_LABEL, TestSourceBucket, report, rule, success_report};
+use super::testing::{TAGS_LABEL, TestSourceBucket, new_send_report, rule, success_report};
 use crate::check::check_invariants;
 use crate::testing::{dump_records, fresh_store};
 
@@ -193,10 +193,10 @@ impl ReplicationModel {
                     continue;
                 }
                 remote.unreported.push(match self.versions.get(&name).copied() {
-                    None => (report(&entry, SendOutcome::Gone), 0),
+                    None => (new_send_report(&entry, SendOutcome::Gone), 0),
                     Some(_) if may_fail && self.random_below(6) == 0 => {
                         blocked = Some(name.0);
-                        (report(&entry, SendOutcome::Failed), 0)
+                        (new_send_report(&entry, SendOutcome::Failed), 0)
                     }
                     Some(version) => {
                         assert_eq!(entry.change == ReplicationChange::DeleteMarker, version.is_marker);

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
 use cairn_storage_api::meta::replication::{MAX_QUEUE_ENTRIES, ReplicationChange, ReplicationStatus};
 use cairn_storage_base::types::VersionId;
 
-use super::super::{CommandApplier, decrease, increase};
+use super::super::{CommandApplier, add_saturating, subtract_saturating};
 use super::rules::is_replica;
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
@@ -46,10 +46,10 @@ impl CommandApplier<'_> {
         let storage_class = storage_class.cloned();
         let entry = QueuedEntry { change, age, size, first_revision: revision, revision, failed: false, storage_class };
         self.overlay.put(db_key, &entry)?;
-        self.overlay.put(self.keys.queue_age(queue.id, age), &PresenceFlag)?;
-        increase(&mut queue.next_number, 1);
-        increase(&mut queue.entries, 1);
-        increase(&mut queue.bytes, size);
+        self.overlay.put(self.keys.queue_age_key(queue.id, age), &PresenceFlag)?;
+        add_saturating(&mut queue.next_number, 1);
+        add_saturating(&mut queue.entries, 1);
+        add_saturating(&mut queue.bytes, size);
         queue.oldest = Some(queue.oldest.map_or(age, |oldest| oldest.min(age)));
         if queue.first.as_ref().is_none_or(|(first, version)| (key, record.version) < (first.as_str(), *version)) {
             queue.first = Some((key.to_owned(), record.version));
@@ -69,18 +69,18 @@ impl CommandApplier<'_> {
         self.enqueue(queue, key, record, change, storage_class)?;
         let db_key = queue.entry_key(&self.keys, key, record.version);
         let Some(entry) = self.overlay.load::<QueuedEntry>(&db_key)? else { return Ok(()) };
-        increase(&mut queue.bytes, record.size.saturating_sub(entry.size));
+        add_saturating(&mut queue.bytes, record.size.saturating_sub(entry.size));
         self.overlay.put(db_key, &QueuedEntry { change, size: record.size, first_revision: self.log_position, ..entry })
     }
 
     /// Removes an entry. The caller must call [`Self::update_queue_bounds`] after the last removal.
     pub(super) fn dequeue(&mut self, queue: &mut DestinationQueue, key: &str, version: VersionId, entry: &QueuedEntry) {
         self.overlay.delete(queue.entry_key(&self.keys, key, version));
-        self.overlay.delete(self.keys.queue_age(queue.id, entry.age));
-        decrease(&mut queue.entries, 1);
-        decrease(&mut queue.bytes, entry.size);
-        decrease(&mut queue.failed, u64::from(entry.failed));
-        increase(&mut queue.removed, 1);
+        self.overlay.delete(self.keys.queue_age_key(queue.id, entry.age));
+        subtract_saturating(&mut queue.entries, 1);
+        subtract_saturating(&mut queue.bytes, entry.size);
+        subtract_saturating(&mut queue.failed, u64::from(entry.failed));
+        add_saturating(&mut queue.removed, 1);
     }
 
     /// Finds the first and the oldest entry after removals, and starts a new generation if that is worthwhile.
@@ -90,7 +90,7 @@ impl CommandApplier<'_> {
             return self.start_queue_generation(queue);
         }
         if let Some(oldest) = queue.oldest {
-            let ages = self.keys.queue_ages(queue.id).starting_at(self.keys.queue_age(queue.id, oldest).bytes);
+            let ages = self.keys.queue_ages(queue.id).starting_at(self.keys.queue_age_key(queue.id, oldest).bytes);
             let (raw, _) = self.overlay.scan(&ages, 1)?.pop().unwrap_or_default();
             queue.oldest =
                 Some(parse_queue_age(&raw).ok_or_else(|| MetaError::corrupt("replication age", &ages.from))?);
@@ -110,7 +110,7 @@ impl CommandApplier<'_> {
             Some(range) => self.overlay.scan(&range, MAX_QUEUE_ENTRIES)?,
             None => Vec::new(),
         };
-        increase(&mut queue.generation, 1);
+        add_saturating(&mut queue.generation, 1);
         queue.removed = 0;
         for (raw, _) in pairs {
             let (key, version) =
@@ -144,7 +144,8 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         version: VersionId,
     ) -> Result<(), MetaError> {
-        let Some((db_key, mut record)) = self.load_version(object, version)?.filter(|(_, record)| !is_replica(record))
+        let Some((db_key, mut record)) =
+            self.load_non_marker_version(object, version)?.filter(|(_, record)| !is_replica(record))
         else {
             return Ok(());
         };

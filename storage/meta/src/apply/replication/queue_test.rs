@@ -10,7 +10,7 @@ use cairn_storage_api::meta::replication::{
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
-use super::testing::{TestSourceBucket, labelled_put_command, report, rule, success_report};
+use super::testing::{TestSourceBucket, labelled_put_command, new_send_report, rule, success_report};
 use crate::check::check_invariants;
 use crate::schema::{MetaCf, MetaTable};
 use crate::testing::{BUCKET, GroupRig, count_key_comparisons, create_upload_command, dump_records};
@@ -29,7 +29,7 @@ fn replica_provenance(source: &str, log_index: u64) -> ReplicaProvenance {
 
 fn receive_replica(source: &mut TestSourceBucket, replica: &ReplicaProvenance) -> Result<CommandOutcome, Rejection> {
     let command = labelled_put_command(&mut source.0, "k", vec![(VersionLabel::Replication, replica.encode())]);
-    source.0.run(command)
+    source.0.apply_command(command)
 }
 
 #[test]
@@ -69,7 +69,10 @@ fn a_lock_that_changes_during_an_attempt_is_sent_afterwards() {
     let first = source.queue_entries("t").remove(0);
     assert_eq!(first.storage_class.as_deref(), Some("GLACIER"));
     let change = LockChange::LegalHold(true);
-    source.0.run(Command::SetLock { bucket: BUCKET, key: "k".into(), version, change, bypass: false }).unwrap();
+    source
+        .0
+        .apply_command(Command::SetLock { bucket: BUCKET, key: "k".into(), version, change, bypass: false })
+        .unwrap();
     source.submit_reports(vec![success_report(&first), success_report(&first)]);
     let second = source.queue_entries("t").remove(0);
     assert_eq!(
@@ -85,7 +88,7 @@ fn a_lock_that_changes_during_an_attempt_is_sent_afterwards() {
 fn a_version_that_exists_cannot_be_reported_as_gone() {
     let mut source = TestSourceBucket::new(&[rule("t", "")]);
     let version = source.put("k");
-    source.submit_reports(vec![report(&source.queue_entries("t")[0], SendOutcome::Gone)]);
+    source.submit_reports(vec![new_send_report(&source.queue_entries("t")[0], SendOutcome::Gone)]);
     assert_eq!((source.queue_entries("t").len(), source.status("k", version)), (1, Some(ReplicationStatus::Failed)));
 }
 
@@ -150,7 +153,7 @@ fn copies_and_completed_uploads_are_queued_and_inherit_no_status() {
             inline_id: source.0.next_manifest_id(),
             checksum: None,
         };
-        let Ok(CommandOutcome::Version(record)) = source.0.run(copy) else { panic!("the copy failed") };
+        let Ok(CommandOutcome::Version(record)) = source.0.apply_command(copy) else { panic!("the copy failed") };
         assert_eq!(source.status(key, record.version), status);
     }
     assert!(source.queue_entries("t").iter().map(|entry| &entry.id.key).eq(["in/a", "in/b", "in/c"]));
@@ -164,7 +167,7 @@ fn a_restore_queues_its_versions_and_markers() {
     let kind = SnapshotKind::Manual;
     let snapshot =
         HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms: None };
-    source.0.run(Command::History(Box::new(snapshot))).unwrap();
+    source.0.apply_command(Command::History(Box::new(snapshot))).unwrap();
     let keys = [("a", Some(old)), ("b", None)]
         .map(|(key, old)| CopyKey { key: key.into(), source: old, replaces: Some(source.put(key)) })
         .to_vec();
@@ -172,7 +175,7 @@ fn a_restore_queues_its_versions_and_markers() {
     let at = HistoryPoint::Snapshot("s".into());
     let owner = UserId::default();
     let restore = HistoryCommand::Copy { source: BUCKET, at, bucket: BUCKET, owner, keys };
-    source.0.run(Command::History(Box::new(restore))).unwrap();
+    source.0.apply_command(Command::History(Box::new(restore))).unwrap();
     let entries = source.queue_entries("t");
     assert!(entries.iter().map(|entry| entry.change).eq([ReplicationChange::Version, ReplicationChange::DeleteMarker]));
     assert_eq!(source.status("a", entries[0].id.version), Some(ReplicationStatus::Pending));
@@ -196,9 +199,11 @@ fn no_record_outlives_the_rules_or_the_bucket() {
             for (key, version) in versions {
                 source.delete(key, VersionSelector::Id(version), EventOrigin::Request).unwrap();
             }
-            source.0.run(Command::SealBucket { bucket: BUCKET }).unwrap();
+            source.0.apply_command(Command::SealBucket { bucket: BUCKET }).unwrap();
             let purge = Command::PurgeBucket { bucket: BUCKET, limit: 1 };
-            while matches!(source.0.run(purge.clone()).unwrap(), CommandOutcome::Progress { more: true, .. }) {}
+            while matches!(source.0.apply_command(purge.clone()).unwrap(), CommandOutcome::Progress { more: true, .. })
+            {
+            }
         }
         assert_eq!((count_replication_records(&source), source.backlogs()), (0, Vec::new()));
     }
@@ -212,7 +217,7 @@ fn reading_the_queue_does_not_scan_tombstones_of_sent_entries() {
     for round in 0..30 {
         let put = |number| {
             let command = labelled_put_command(&mut source.0, &format!("k{number}-{round}"), Vec::new());
-            source.0.envelope(command)
+            source.0.next_envelope(command)
         };
         let envelopes = (0..200).map(put).collect();
         source.0.apply(envelopes);
@@ -263,7 +268,7 @@ fn the_upload_of_a_repeated_replica_is_aborted() {
         let mut create = create_upload_command("k", upload);
         let Command::CreateUpload { attributes, .. } = &mut create else { panic!("{create:?}") };
         attributes.set_label(VersionLabel::Replication, Some(replica_provenance("s", 1).encode()));
-        source.0.run(create).unwrap();
+        source.0.apply_command(create).unwrap();
         let part = source.0.upload_part("k", upload, 1, &[5]);
         source.0.complete_upload("k", upload, vec![part], 5).unwrap()
     });

@@ -51,7 +51,7 @@ impl CommandApplier<'_> {
                 }
             }
             for (key, records) in removed {
-                self.record_removals(ObjectRef::new(bucket, key), &records)?;
+                self.record_unreplicated_removals(ObjectRef::new(bucket, key), &records)?;
             }
         }
         self.queue_key_changes(command, &outcome)?;
@@ -60,11 +60,15 @@ impl CommandApplier<'_> {
 
     /// Counts the removal of versions as skipped where a destination may still show one of them. An uncovered version
     /// gets a stamp after theirs, so that it can be sent again, and so that they cannot cover it by coming back.
-    fn record_removals(&mut self, object: ObjectRef<'_>, removed: &[VersionRecord]) -> Result<(), MetaError> {
+    fn record_unreplicated_removals(
+        &mut self,
+        object: ObjectRef<'_>,
+        removed: &[VersionRecord],
+    ) -> Result<(), MetaError> {
         let (Some(mut replication), key) = (self.load_replication_state(object.bucket)?, object.key) else {
             return Ok(());
         };
-        let rules = self.replication_rules(object.bucket)?;
+        let rules = self.load_replication_rules(object.bucket)?;
         let mut affected = Vec::new();
         for queue in &replication.queues {
             let mut is_affected = self.load_omission(queue.id, key, DELETED_VERSION_SENTINEL)?.is_some();

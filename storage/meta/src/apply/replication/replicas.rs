@@ -43,9 +43,9 @@ impl CommandApplier<'_> {
         ObjectRef { bucket, key }: ObjectRef<'_>,
         upload: UploadId,
     ) -> Result<ObjectAttributes, MetaError> {
-        let handle = self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
+        let handle = self.overlay.load(&self.keys.upload_initiation_time_key(bucket, key.as_bytes(), upload))?;
         let Some(UploadHandle { initiated_ms }) = handle else { return Ok(ObjectAttributes::default()) };
-        let db_key = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
+        let db_key = self.keys.upload_record_key(bucket, key.as_bytes(), initiated_ms, upload);
         Ok(self.overlay.load::<UploadRecord>(&db_key)?.map(|record| record.attributes).unwrap_or_default())
     }
 
@@ -56,7 +56,7 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         replica: &ReplicaProvenance,
     ) -> ApplyResult<CommandOutcome> {
-        self.check_level(command.required_level())?;
+        self.require_committed_level(command.required_level())?;
         if let Some(outcome) = self.detect_repeated_replica(object, replica)? {
             if let Command::CompleteUpload { upload, .. } = command {
                 self.abort_upload(object, *upload)?;

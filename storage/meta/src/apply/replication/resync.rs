@@ -32,7 +32,7 @@ impl CommandApplier<'_> {
         destination: &ReplicationDestination,
         versions: &[(String, VersionId, ReplicationChange)],
     ) -> ApplyResult<CommandOutcome> {
-        let mut resync = self.begin_resync(bucket, destination, versions.len())?;
+        let mut resync = self.load_resync_batch(bucket, destination, versions.len())?;
         for (key, version, change) in versions {
             if let Some((_, record)) = self.load_version_or_marker_by_id(ObjectRef::new(bucket, key), *version)? {
                 // At a destination that orders by arrival, an older version would cover the newest.
@@ -43,7 +43,7 @@ impl CommandApplier<'_> {
                 self.requeue_version(&mut resync, key, &record, is_older || *change == ReplicationChange::Metadata)?;
             }
         }
-        self.finish_resync(&resync)
+        self.save_resync_batch(&resync)
     }
 
     /// Applies `ReplicationCommand::Supersede`.
@@ -55,14 +55,17 @@ impl CommandApplier<'_> {
         conflicts: &[ReplicationConflict],
     ) -> ApplyResult<CommandOutcome> {
         conflicts.iter().try_for_each(|conflict| check_object_key(&conflict.key))?;
-        let mut resync = self.begin_resync(bucket, destination, conflicts.len())?;
+        let mut resync = self.load_resync_batch(bucket, destination, conflicts.len())?;
         for ReplicationConflict { key, version, theirs: remote } in conflicts {
             let object = ObjectRef::new(bucket, key.as_str());
             let newest = self.key_versions(object).load_newest()?.map(|(_, record)| record.version);
             let version = match (*version, newest) {
                 (Some(version), _) => version,
                 (None, None)
-                    if resync.rules.matching_rule(destination, key, None).is_some_and(|rule| rule.delete_markers) =>
+                    if resync
+                        .rules
+                        .top_matching_rule(destination, key, None)
+                        .is_some_and(|rule| rule.delete_markers) =>
                 {
                     self.hide_behind_delete_marker(object, owner, Versioning::Enabled, None)?;
                     self.log_position
@@ -103,11 +106,11 @@ impl CommandApplier<'_> {
             }
             self.requeue_version(&mut resync, key, &record, copy.is_some())?;
         }
-        self.finish_resync(&resync)
+        self.save_resync_batch(&resync)
     }
 
     /// `Rejection::SourceChanged` if no rule names the destination.
-    fn begin_resync(
+    fn load_resync_batch(
         &self,
         bucket: BucketId,
         destination: &ReplicationDestination,
@@ -117,7 +120,13 @@ impl CommandApplier<'_> {
         let replication = self.load_replication_state(bucket)?.unwrap_or_default();
         let queue_index = replication.queues.iter().position(|queue_index| queue_index.destination == *destination);
         let queue_index = queue_index.ok_or(Rejection::SourceChanged)?;
-        Ok(ResyncBatch { bucket, replication, rules: self.replication_rules(bucket)?, queue_index, queued_count: 0 })
+        Ok(ResyncBatch {
+            bucket,
+            replication,
+            rules: self.load_replication_rules(bucket)?,
+            queue_index,
+            queued_count: 0,
+        })
     }
 
     fn requeue_version(
@@ -140,7 +149,7 @@ impl CommandApplier<'_> {
         self.update_replication_status(&resync.replication.queues, ObjectRef::new(resync.bucket, key), record.version)
     }
 
-    fn finish_resync(&mut self, resync: &ResyncBatch) -> ApplyResult<CommandOutcome> {
+    fn save_resync_batch(&mut self, resync: &ResyncBatch) -> ApplyResult<CommandOutcome> {
         self.put_replication_state(resync.bucket, &resync.replication)?;
         Ok(CommandOutcome::Progress { taken: resync.queued_count, more: false })
     }

@@ -31,7 +31,7 @@ pub(super) fn is_in_rule_scope(
     let tags = record.attributes.label(VersionLabel::Tags);
     let matches = |rule: &&ReplicationRule| rule.destination == *destination && rule.matches(key, tags);
     let rule = rules
-        .matching_rule(destination, key, tags)
+        .top_matching_rule(destination, key, tags)
         .or_else(|| rules.rules.iter().filter(matches).max_by_key(|rule| rule.priority));
     rule.is_some_and(|rule| rule.delete_markers || !record.is_delete_marker())
 }
@@ -47,7 +47,7 @@ pub(super) fn find_sending_rule<'a>(
     if has_customer_key(attributes) {
         return None;
     }
-    let rule = rules.matching_rule(destination, key, attributes.label(VersionLabel::Tags))?;
+    let rule = rules.top_matching_rule(destination, key, attributes.label(VersionLabel::Tags))?;
     match record.is_delete_marker() {
         true => rule.delete_markers.then_some((rule, ReplicationChange::DeleteMarker)),
         false => Some((rule, ReplicationChange::Version)),
@@ -56,7 +56,7 @@ pub(super) fn find_sending_rule<'a>(
 
 impl CommandApplier<'_> {
     /// Returns a bucket's rules, which are empty if it has no configuration.
-    pub(super) fn replication_rules(&self, bucket: BucketId) -> Result<ReplicationConfig, MetaError> {
+    pub(super) fn load_replication_rules(&self, bucket: BucketId) -> Result<ReplicationConfig, MetaError> {
         crate::replication::load_replication_config(&self.overlay, &self.keys, bucket)
     }
 
@@ -75,10 +75,10 @@ impl CommandApplier<'_> {
                 .ok_or(Rejection::Invalid)?,
             None => ReplicationConfig::default(),
         };
-        self.check_level(new_config.required_level())?;
+        self.require_committed_level(new_config.required_level())?;
         let mut added = new_config.destinations();
         require_valid(new_config.rules.len() <= MAX_REPLICATION_RULES && added.len() <= MAX_DESTINATIONS)?;
-        let old_config = self.replication_rules(bucket)?;
+        let old_config = self.load_replication_rules(bucket)?;
         let mut replication = self.load_replication_state(bucket)?.unwrap_or_default();
         let (mut queues, removed): (Vec<_>, Vec<_>) =
             replication.queues.into_iter().partition(|queue| added.remove(&queue.destination));

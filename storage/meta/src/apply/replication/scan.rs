@@ -68,7 +68,7 @@ impl CommandApplier<'_> {
             return Ok(0);
         };
         let bucket = queue.id.bucket;
-        let rules = self.replication_rules(bucket)?;
+        let rules = self.load_replication_rules(bucket)?;
         let mut versions = self.load_versions_after(bucket, &cursor, limit + 1)?;
         let more = versions.len() > limit;
         versions.truncate(limit);
@@ -134,7 +134,7 @@ impl CommandApplier<'_> {
             )?;
             return Ok(false);
         }
-        let rule = rules.matching_rule(&queue.destination, key, record.attributes.label(VersionLabel::Tags));
+        let rule = rules.top_matching_rule(&queue.destination, key, record.attributes.label(VersionLabel::Tags));
         if !rule.is_some_and(|rule| rule.existing_objects) || is_replica(record) && !self.is_lineage_enabled()? {
             return Ok(false);
         }

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::replication::{
 };
 use cairn_storage_base::types::{BucketId, VersionId};
 
-use super::super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use super::audit::DELETED_VERSION_SENTINEL;
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
@@ -64,7 +64,7 @@ impl CommandApplier<'_> {
         let is_metadata = entry.change == ReplicationChange::Metadata;
         // An existing version is never given up. Its metadata is, if the replica has been deleted.
         if report.sent == SendOutcome::Failed || report.sent == SendOutcome::Gone && exists && !is_metadata {
-            increase(&mut queue.failed, u64::from(!entry.failed));
+            add_saturating(&mut queue.failed, u64::from(!entry.failed));
             entry.failed = true;
             self.overlay.put(db_key, &entry)?;
             return Ok(true);
@@ -91,8 +91,8 @@ impl CommandApplier<'_> {
             return Ok(true);
         }
         // The tags or the lock changed during the attempt.
-        decrease(&mut queue.bytes, entry.size);
-        decrease(&mut queue.failed, u64::from(entry.failed));
+        subtract_saturating(&mut queue.bytes, entry.size);
+        subtract_saturating(&mut queue.failed, u64::from(entry.failed));
         let entry = QueuedEntry {
             change: ReplicationChange::Metadata,
             size: 0,

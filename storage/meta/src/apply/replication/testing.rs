@@ -40,12 +40,12 @@ pub(super) fn rule(target: &str, prefix: &str) -> ReplicationRule {
     }
 }
 
-pub(super) fn report(entry: &ReplicationEntry, sent: SendOutcome) -> SendReport {
+pub(super) fn new_send_report(entry: &ReplicationEntry, sent: SendOutcome) -> SendReport {
     SendReport { id: entry.id.clone(), revision: entry.revision, sent }
 }
 
 pub(super) fn success_report(entry: &ReplicationEntry) -> SendReport {
-    report(entry, SendOutcome::Done { remote_version: Some(format!("remote {}", entry.id.version)) })
+    new_send_report(entry, SendOutcome::Done { remote_version: Some(format!("remote {}", entry.id.version)) })
 }
 
 /// Returns the command that puts three bytes with these labels.
@@ -63,7 +63,7 @@ pub(super) struct TestSourceBucket(pub GroupRig);
 impl TestSourceBucket {
     pub fn new(rules: &[ReplicationRule]) -> Self {
         let mut source = Self(GroupRig::with_bucket());
-        source.0.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+        source.0.apply_command(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
         source.0.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
         source.configure(rules).unwrap();
         source
@@ -81,7 +81,7 @@ impl TestSourceBucket {
 
     pub fn put_with(&mut self, key: &str, labels: Vec<(VersionLabel, Bytes)>) -> VersionId {
         let command = labelled_put_command(&mut self.0, key, labels);
-        match self.0.run(command) {
+        match self.0.apply_command(command) {
             Ok(CommandOutcome::Version(record)) => record.version,
             other => panic!("{other:?}"),
         }
@@ -97,7 +97,8 @@ impl TestSourceBucket {
         let target = DeleteTarget { key: key.into(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let owner = UserId::default();
         let targets = vec![(target, selector)];
-        let mut envelope = self.0.envelope(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false });
+        let mut envelope =
+            self.0.next_envelope(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false });
         let author = EventAuthor { way: origin, user: String::new(), address: String::new(), request: String::new() };
         envelope.author = Some(Box::new(author));
         match self.0.apply(vec![envelope]).remove(0) {
@@ -111,7 +112,9 @@ impl TestSourceBucket {
         let expected = self.record(key, version).unwrap().attributes.label(VersionLabel::Tags).cloned();
         let value = expected.is_none().then_some(Bytes::from_static(TAGS_LABEL));
         let label = VersionLabel::Tags;
-        self.0.run(Command::SetLabel { bucket: BUCKET, key: key.into(), version, label, expected, value }).unwrap();
+        self.0
+            .apply_command(Command::SetLabel { bucket: BUCKET, key: key.into(), version, label, expected, value })
+            .unwrap();
     }
 
     pub fn record(&self, key: &str, version: VersionId) -> Option<VersionRecord> {
@@ -134,7 +137,7 @@ impl TestSourceBucket {
     }
 
     pub fn run(&mut self, command: ReplicationCommand) -> Result<CommandOutcome, Rejection> {
-        self.0.run(Command::Replication(Box::new(command)))
+        self.0.apply_command(Command::Replication(Box::new(command)))
     }
 
     pub fn submit_reports(&mut self, reports: Vec<SendReport>) {

@@ -89,7 +89,7 @@ fn new_node_identity(paths: &[PathBuf], mode: FirstStartMode, max_voters: usize)
         disk: siblings.first().map(|sibling| sibling.disk).unwrap_or_default(),
         // Small enough for a JSON number, large enough to be unique without coordination.
         node: NodeId(rand::random::<u64>() >> 12),
-        lives: Incarnation::extend_history(&[], 1),
+        lives: Incarnation::history_with_new_incarnation(&[], 1),
         superseded: None,
         formed,
         siblings,

@@ -296,7 +296,8 @@ fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result
         .max()
         .unwrap_or(0)
         .saturating_add(1);
-    let levels = inspection.disk_identities().map(|identity| identity.levels).fold(newest.levels, UpgradeLevels::merge);
+    let levels =
+        inspection.disk_identities().map(|identity| identity.levels).fold(newest.levels, UpgradeLevels::max_of_each);
     let identity = DiskIdentity { lives: Vec::new(), superseded: None, formed: true, siblings, levels, ..newest };
 
     let mut claim = ClaimedDirectories { present: Vec::new(), absent: Vec::new(), forming: false };
@@ -304,11 +305,11 @@ fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result
         let opened = match (plan, contents) {
             (DirectoryPlan::Absent(reason), _) => Err(reason),
             (DirectoryPlan::Create(disk), _) => {
-                let lives = Incarnation::extend_history(&[], incarnation);
+                let lives = Incarnation::history_with_new_incarnation(&[], incarnation);
                 create_disk(path, &DiskIdentity { disk, lives, ..identity.clone() })
             }
             (DirectoryPlan::Open, DirectoryContents::Disk(previous)) => {
-                let lives = Incarnation::extend_history(&previous.lives, incarnation);
+                let lives = Incarnation::history_with_new_incarnation(&previous.lives, incarnation);
                 let disk = previous.disk;
                 let founders = previous.founders.clone();
                 let updated = DiskIdentity { disk, founders, lives, ..identity.clone() };
@@ -427,7 +428,7 @@ pub fn reclaim_directory(
     if disks_in_use.contains(&identity.disk) {
         return Err(DiskFailureKind::Missing.with_reason(format!("disk {} is in use already", identity.disk)));
     }
-    let lives = Incarnation::extend_history(&identity.lives, 0);
+    let lives = Incarnation::history_with_new_incarnation(&identity.lives, 0);
     let updated = DiskIdentity { lives, formed: true, ..(*identity).clone() };
     open_disk(path, &identity, updated).map_err(DiskFailure::from_system_error)?
 }

@@ -57,7 +57,7 @@ impl LocalDisk {
             None => {
                 self.check_metadata_volume(MetadataVolume::probe_io)?;
                 self.probe
-                    .run()
+                    .write_and_verify_if_due()
                     .map_err(|error| DiskFailureKind::Device.with_reason(format!("its I/O probe failed: {error}")))?;
                 Ok(())
             }
@@ -80,7 +80,7 @@ impl LocalDisk {
     }
 
     /// Returns the failure for a health check that does not return. `predicate` follows the name of the hung device.
-    pub fn hang_failure(&self, predicate: &str) -> DiskFailure {
+    pub fn describe_hang_as_failure(&self, predicate: &str) -> DiskFailure {
         if !self.is_checking_volume.load(Ordering::Relaxed) {
             return DiskFailureKind::Hung.with_reason(format!("the disk {predicate}"));
         }

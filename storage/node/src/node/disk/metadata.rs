@@ -30,7 +30,7 @@ impl MetadataScanner {
 
     /// Waits briefly for a scan, starting one if `start`; see
     /// [`cairn_storage_api::client::RepairService::check_metadata`].
-    pub async fn poll(&self, start: bool) -> MetadataCheck {
+    pub async fn start_or_await_scan_briefly(&self, start: bool) -> MetadataCheck {
         match tokio::time::timeout(POLL_TIMEOUT, self.join_or_start_scan(start)).await {
             Ok(Ok(damage)) => MetadataCheck::Done(damage),
             Ok(Err(cause)) => MetadataCheck::Failed(cause),
@@ -52,7 +52,7 @@ impl MetadataScanner {
         let task = runtime::spawn_blocking(move || {
             let _guard = guard;
             db.scan_for_damage(&stop).map_err(|error| error.to_string())?;
-            Ok(MetadataDamage { objects: db.damaged_objects(), ..db.known_damage() })
+            Ok(MetadataDamage { objects: db.find_damaged_object_names(), ..db.known_damage() })
         });
         let scan = task.map(|result| result.unwrap_or_else(|error| Err(error.to_string()))).boxed().shared();
         last.insert((scan, finished)).0.clone()

@@ -207,7 +207,7 @@ impl LocalDisk {
         }
         let identity = &directory.identity;
         let reserve = resources.reserve.bytes_for_path(&directory.path);
-        let metadata_reserve = metadata.reserve_bytes(resources.reserve);
+        let metadata_reserve = metadata.compute_reserve_bytes(resources.reserve);
         let chunk_options = chunk::ChunkStoreOptions {
             label: identity.disk.to_string(),
             segment_len: options.segment_len,
@@ -249,8 +249,8 @@ impl LocalDisk {
         let metadata_scanner = Arc::new(MetadataScanner::new(db.clone(), stop.clone()));
         let scanner = metadata_scanner.clone();
         let scan = move || scanner.join_or_start_scan(true).map(|damage| damage.map(|damage| damage.ranges)).boxed();
-        let scrub = Arc::new(DiskScrubber::open(&directory.path).with_metadata_scan(scan));
-        let metadata_bytes = Arc::new(AtomicU64::new(db.stored_bytes()));
+        let scrub = Arc::new(DiskScrubber::load_or_create_progress(&directory.path).with_metadata_scan(scan));
+        let metadata_bytes = Arc::new(AtomicU64::new(db.measure_file_bytes()));
         Ok(Arc::new(Self {
             scrub,
             metadata_scanner,
@@ -306,7 +306,7 @@ impl LocalDisk {
         }
         let store = self.require_serving()?;
         store.mark_garbage(vec![id]).await?;
-        store.sweep_marked(id, 0).await
+        store.delete_if_marked_past_grace(id, 0).await
     }
 
     /// Returns how many pieces are known to be misplaced, and whether the disk has checked that all are in place.
@@ -507,7 +507,7 @@ impl RepairService for LocalDisk {
     fn check_metadata(&self, start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {
         async move {
             self.require_serving()?;
-            Ok(Some(self.metadata_scanner.poll(start).await))
+            Ok(Some(self.metadata_scanner.start_or_await_scan_briefly(start).await))
         }
         .boxed()
     }
@@ -515,7 +515,7 @@ impl RepairService for LocalDisk {
     fn scrub(&self, start: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>> {
         let response = self.require_serving().map(|store| {
             if start {
-                self.scrub.request_round();
+                self.scrub.restart_scrub_now();
             }
             self.scrub.status(store.usage().chunks)
         });

@@ -22,12 +22,12 @@ impl LocalDisk {
     /// Stores a shard of the current scheme. The scheme is checked again afterwards, so every acknowledged shard was in
     /// the index before this node learned that its scheme is retiring, and conversion finds it.
     pub(super) async fn put_shard(&self, id: ChunkId, data: Vec<Bytes>) -> Result<(), DiskError> {
-        self.check_scheme(id).await?;
+        self.require_current_scheme(id).await?;
         self.require_serving()?.put(id, data).await?;
-        self.check_scheme(id).await
+        self.require_current_scheme(id).await
     }
 
-    async fn check_scheme(&self, id: ChunkId) -> Result<(), DiskError> {
+    async fn require_current_scheme(&self, id: ChunkId) -> Result<(), DiskError> {
         let map = self.map.read().clone();
         if map.layout.scheme() != id.shard().map(|shard| shard.scheme()) {
             return Err(DiskError::Refused(format!("{} is not the redundancy in this node's cluster map", id.form())));

@@ -12,19 +12,19 @@ use crate::node::metadata_dir::MetadataVolume;
 impl LocalDisk {
     /// Returns the data directory's reserve. It grows with the volume, as other nodes assume. It shrinks only when the
     /// disk is reopened, because the databases are tuned for it.
-    pub fn reserve_bytes(&self) -> u64 {
+    pub fn reserved_free_bytes(&self) -> u64 {
         self.reserve.bytes_for_capacity(self.store.usage().capacity).max(self.initial_reserve)
     }
 
     /// Returns the reserve that applies to [`Self::free_for_metadata`].
     pub fn metadata_reserve_bytes(&self) -> u64 {
-        self.metadata_volume.as_deref().map_or_else(|| self.reserve_bytes(), MetadataVolume::reserve_share)
+        self.metadata_volume.as_deref().map_or_else(|| self.reserved_free_bytes(), MetadataVolume::reserve_share)
     }
 
     pub fn space(&self) -> DiskSpace {
         let ChunkStoreUsage { capacity, free, bytes: chunk_bytes, .. } = self.store.usage();
         let metadata_bytes = self.metadata_bytes.load(Ordering::Relaxed);
-        let reserve = self.reserve_bytes();
+        let reserve = self.reserved_free_bytes();
         DiskSpace { file_system: self.device_id, capacity, free, reserve, chunk_bytes, metadata_bytes }
     }
 
@@ -43,7 +43,7 @@ impl LocalDisk {
     pub fn writable_bytes(&self) -> u64 {
         // The result is compared with the data directory's reserve, so report the same fraction of that.
         let scaled = self.full_metadata_volume().and_then(|volume| {
-            let product = u128::from(volume.free_share()) * u128::from(self.reserve_bytes());
+            let product = u128::from(volume.free_share()) * u128::from(self.reserved_free_bytes());
             u64::try_from(product.checked_div(u128::from(volume.reserve_share()))?).ok()
         });
         self.store.usage().free.min(scaled.unwrap_or(u64::MAX))

@@ -175,7 +175,7 @@ pub fn dir_name(directory: &Path) -> &str {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    match TextFile::open(path, MAX_LINK_FILE_LEN).map_err(|error| error.problem) {
+    match TextFile::read_bounded(path, MAX_LINK_FILE_LEN).map_err(|error| error.problem) {
         Ok(file) => Ok(String::from_utf8_lossy(file.bytes()).into_owned()),
         Err(TextProblem::Io(error)) => Err(error),
         Err(problem) => Err(io::Error::other(problem)),

@@ -216,7 +216,7 @@ impl MetadataMove {
             remove_original(&mut self.source.clone())?;
             for (from, name) in [(self.source.database_path(), META_DIR), (self.source.index_path(), INDEX_DIR)] {
                 if from.try_exists()? {
-                    copy_tree(&from, &path.join(name))?;
+                    copy_and_verify_tree(&from, &path.join(name))?;
                 }
             }
             link.previous = self.source.link.as_ref().map(|link| link.path.clone());
@@ -234,7 +234,7 @@ impl MetadataMove {
             let path = entry?.path();
             if link::dir_name(&path).starts_with(&prefix)
                 && link::dir_name(&path) != link::dir_name(&current)
-                && is_unused(&path)
+                && was_never_opened(&path)
             {
                 copies.push(path);
             }
@@ -261,7 +261,7 @@ fn find_unlinked(data_dir: &Path, disk: DiskId, root: &Path) -> Result<MetadataD
 }
 
 /// Whether a metadata directory was never opened. One without an identity is unused only if it has no database either.
-fn is_unused(path: &Path) -> bool {
+fn was_never_opened(path: &Path) -> bool {
     matches!(link::read_open_count(path), Ok(0))
         || [METADATA_IDENTITY_FILE, META_DIR, INDEX_DIR]
             .iter()
@@ -321,21 +321,21 @@ fn tree_size(path: &Path) -> io::Result<u64> {
     }
 }
 
-fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_and_verify_tree(from: &Path, to: &Path) -> io::Result<()> {
     if !from.is_dir() {
-        return copy_file(from, to)
+        return copy_sync_and_verify_file(from, to)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot copy {}: {error}", from.display())));
     }
     durable::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        copy_tree(&entry.path(), &to.join(entry.file_name()))?;
+        copy_and_verify_tree(&entry.path(), &to.join(entry.file_name()))?;
     }
     durable::sync_dir(to)
 }
 
 /// Copies and fsyncs a file, and compares the copy, read past the page cache, with the original.
-fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_sync_and_verify_file(from: &Path, to: &Path) -> io::Result<()> {
     let len = fs::copy(from, to)?;
     durable::sync_all(&File::open(to)?)?;
     let mut original = File::open(from)?;

@@ -66,7 +66,7 @@ fn a_stale_copy_is_refused_and_a_new_mount_point_is_adopted() {
     let path = plan_move(&disk, &a).unwrap().run().unwrap();
     let image = b.join("image");
     let remounted = b.join(link::dir_name(&path));
-    copy_tree(&path, &image).unwrap();
+    copy_and_verify_tree(&path, &image).unwrap();
     MetadataDir::locate(&disk).unwrap().increment_open_count().unwrap();
     durable::rename(&path, &remounted).unwrap();
     durable::rename(&image, &path).unwrap();
@@ -82,7 +82,7 @@ fn a_snapshot_of_a_directory_in_use_becomes_stale() {
     let id = planned.identity.disk;
     let path = planned.run().unwrap();
     let volume = MetadataVolume::open(MetadataDir::locate(&disk).unwrap(), id, 1 << 20).unwrap().unwrap();
-    copy_tree(&path, &b).unwrap();
+    copy_and_verify_tree(&path, &b).unwrap();
     for intervals in 1..=3 {
         volume.renew_if_due(Instant::now() + RENEWAL_INTERVAL * intervals).unwrap();
         volume.check_identity().unwrap();
@@ -112,9 +112,9 @@ fn a_missing_or_damaged_link_is_restored_from_its_backup() {
 #[test]
 fn a_local_database_that_is_restored_beside_the_backup_link_is_not_ignored() {
     let (_parent, [disk, a, image]) = disk_at_level(ClusterLevel::V5);
-    copy_tree(&disk, &image).unwrap();
+    copy_and_verify_tree(&disk, &image).unwrap();
     plan_move(&disk, &a).unwrap().run().unwrap();
-    copy_tree(&image, &disk).unwrap();
+    copy_and_verify_tree(&image, &disk).unwrap();
     assert!(plan_move(&disk, &a).err().unwrap().contains("meta.link records its move"));
     fs::remove_file(disk.join(link::BACKUP_LINK_FILE)).unwrap();
     assert_complete(&disk);
@@ -145,9 +145,9 @@ fn a_copy_of_a_disk_cannot_take_the_metadata_of_the_original() {
     let (parent, [disk, a, b]) = disk_at_level(ClusterLevel::V5);
     plan_move(&disk, &a).unwrap().run().unwrap();
     let copy = parent.path().join("copy");
-    copy_tree(&disk, &copy).unwrap();
+    copy_and_verify_tree(&disk, &copy).unwrap();
     assert!(plan_move(&copy, &b).err().unwrap().contains("is a copy"));
-    copy_tree(&a, &b).unwrap();
+    copy_and_verify_tree(&a, &b).unwrap();
     plan_move(&copy, &b).unwrap().run().unwrap();
     assert_complete(&copy);
     assert_complete(&disk);

@@ -43,7 +43,7 @@ pub struct MetadataVolume {
 
 impl MetadataDir {
     /// Returns the bytes to keep free for this directory, given its share of the volume. Blocks the thread.
-    pub fn reserve_bytes(&self, rule: ReserveRule) -> u64 {
+    pub fn compute_reserve_bytes(&self, rule: ReserveRule) -> u64 {
         // Opening the directory reports any error.
         rule.bytes_for_capacity(
             directory::file_system_capacity(&self.path()).unwrap_or(0) / self.count_sharing_disks().unwrap_or(1),
@@ -96,7 +96,7 @@ impl MetadataVolume {
     }
 
     pub fn probe_io(&self) -> io::Result<()> {
-        let result = self.probe.run().and_then(|()| self.renew_if_due(Instant::now()));
+        let result = self.probe.write_and_verify_if_due().and_then(|()| self.renew_if_due(Instant::now()));
         result.map_err(|error| self.directory().io_error(error.kind(), &format!("failed its I/O probe: {error}")))
     }
 

@@ -173,7 +173,7 @@ impl PlannedRecovery {
                 Ok(recovering)
             }
             Err(error) => {
-                recovering.close().await;
+                recovering.close_disks().await;
                 Err(error)
             }
         }
@@ -222,13 +222,13 @@ impl PlannedRecovery {
         // A leader that is merely partitioned may still hold a lease granted by a local voter.
         tokio::time::sleep(LEADER_LEASE).await;
         let result = self.write_recovery().await;
-        self.close().await;
+        self.close_disks().await;
         result
     }
 
     /// Closes the disks without changing anything.
     #[inline(never)]
-    pub fn close(self) -> BoxFuture<'static, ()> {
+    pub fn close_disks(self) -> BoxFuture<'static, ()> {
         Box::pin(self.close_unboxed())
     }
 

@@ -77,7 +77,7 @@ impl ProbedPeers {
                     map = (*view.map).clone();
                 }
             }
-            rpc.set_cluster(&map);
+            rpc.set_cluster_stamp(&map);
             let addresses = map.disks.iter().filter_map(|disk| Some((disk.id, map.node(disk.node)?.address.clone())));
             rpc.set_disk_locations(addresses.collect(), &[]);
         }

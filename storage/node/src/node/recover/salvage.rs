@@ -42,11 +42,11 @@ impl PlannedSalvage {
     /// # Errors
     /// A directory is in use or cannot be read. No data is changed.
     #[inline(never)]
-    pub fn plan(directories: Vec<PathBuf>) -> BoxFuture<'static, Result<Option<Self>, StartError>> {
-        Box::pin(Self::plan_unboxed(directories))
+    pub fn prepare_salvaged_copies(directories: Vec<PathBuf>) -> BoxFuture<'static, Result<Option<Self>, StartError>> {
+        Box::pin(Self::prepare_salvaged_copies_unboxed(directories))
     }
 
-    async fn plan_unboxed(directories: Vec<PathBuf>) -> Result<Option<Self>, StartError> {
+    async fn prepare_salvaged_copies_unboxed(directories: Vec<PathBuf>) -> Result<Option<Self>, StartError> {
         for path in &directories {
             if !matches!(inspect_directory(path)?, DirectoryContents::Disk(identity) if identity.formed) {
                 return Ok(None);
@@ -121,7 +121,7 @@ fn salvage_all(
                 continue;
             }
         };
-        match SalvagedDatabase::prepare(&path, |copy| resources.open_db(disk, copy)) {
+        match SalvagedDatabase::copy_and_repair(&path, |copy| resources.open_db(disk, copy)) {
             Ok(copy) if copy.lost_records == 0 => complete.push((disk, directory.path.clone(), damage, copy)),
             Ok(copy) => partial.push((disk, directory.path.clone(), damage, copy)),
             Err(error) => tracing::warn!(path = %path.display(), %error, "damaged metadata cannot be salvaged"),

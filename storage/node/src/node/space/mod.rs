@@ -45,7 +45,7 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
     loop {
         if Instant::now() >= peers_refresh_due {
             peers_refresh_due = Instant::now() + timer::until_next_tick(SLOW_POLL_INTERVAL);
-            let statuses = state.peers.lock().node_reports();
+            let statuses = state.peers.lock().heartbeat_states();
             let up = statuses.into_iter().filter(|node| node.up).flat_map(|node| node.disks);
             let reserve = state.resources.reserve;
             remote_levels = up
@@ -56,9 +56,9 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
         let mut any_starved = false;
         let mut is_far_from_full = true;
         let shortages = state.replicas.space_shortages();
-        for disk in state.local_disks() {
-            disk.store.set_reserve(disk.reserve_bytes());
-            let space_level = SpaceLevel::classify(disk.writable_bytes(), disk.reserve_bytes());
+        for disk in state.open_local_disks() {
+            disk.store.set_reserve(disk.reserved_free_bytes());
+            let space_level = SpaceLevel::classify(disk.writable_bytes(), disk.reserved_free_bytes());
             let free = disk.free_for_metadata();
             let reserve = disk.metadata_reserve_bytes();
             disk.db.record_free_space(free);
@@ -70,7 +70,7 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
                 SpaceLevel::Ample if lacks_space_for_snapshot => SpaceLevel::Short,
                 level => level,
             };
-            tasks.entry(disk.id()).or_default().maintain(&disk, metadata_level, free);
+            tasks.entry(disk.id()).or_default().measure_and_reclaim_if_due(&disk, metadata_level, free);
         }
         state.replicas.set_space_levels(levels);
         if any_starved {
@@ -107,7 +107,7 @@ struct LastReclaimPass {
 }
 
 impl DiskSpaceTasks {
-    fn maintain(&mut self, disk: &LocalDisk, space_level: SpaceLevel, free: u64) {
+    fn measure_and_reclaim_if_due(&mut self, disk: &LocalDisk, space_level: SpaceLevel, free: u64) {
         let volume = disk.metadata_volume.clone();
         let may_be_exhausted = disk.db.may_be_exhausted(free);
         if (may_be_exhausted || volume.is_some()) && self.measure_task.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -117,7 +117,7 @@ impl DiskSpaceTasks {
                     volume.measure_free_space();
                 }
                 if may_be_exhausted {
-                    db.measure_space();
+                    db.refresh_space_exhaustion();
                 }
             }));
         }
@@ -147,7 +147,7 @@ impl DiskSpaceTasks {
             self.reclaim_task = Some(runtime::spawn_blocking(move || {
                 let started = Instant::now();
                 let result = db.reclaim_space(urgency);
-                metadata_bytes.store(db.stored_bytes(), Ordering::Relaxed);
+                metadata_bytes.store(db.measure_file_bytes(), Ordering::Relaxed);
                 Some((result, started.elapsed()))
             }));
         }

@@ -41,40 +41,41 @@ impl OpenSpaceCheck {
 
     /// Like [`Self::check_for_opening`], but also refuses a disk with so little space that it would fail again at its first write.
     pub async fn check_for_reopening(&mut self) -> Result<(), DiskFailure> {
-        let volumes = self.short_volumes().await?;
+        let volumes = self.find_volumes_short_of_space().await?;
         match volumes.iter().find(|volume| volume.free + volume.ballast < ballast::space_to_reopen(volume.reserve)) {
             Some(volume) => Err(volume.full_failure("")),
-            None => self.check_volumes(volumes).await,
+            None => self.require_space_can_be_freed(volumes).await,
         }
     }
 
     /// Fails if the disk must stay closed for now. Leaves all faults other than a lack of space to the opening.
     async fn check_for_opening(&mut self) -> Result<(), DiskFailure> {
-        let volumes = self.short_volumes().await?;
-        self.check_volumes(volumes).await
+        let volumes = self.find_volumes_short_of_space().await?;
+        self.require_space_can_be_freed(volumes).await
     }
 
-    async fn short_volumes(&self) -> Result<Vec<ShortVolume>, DiskFailure> {
+    async fn find_volumes_short_of_space(&self) -> Result<Vec<ShortVolume>, DiskFailure> {
         let path = self.path.clone();
         let rule = self.reserve;
         run_blocking(move || {
             let metadata = MetadataDir::locate(&path).ok().filter(MetadataDir::is_separate);
-            let metadata =
-                metadata.and_then(|metadata| ShortVolume::measure(metadata.path(), metadata.reserve_bytes(rule)));
+            let metadata = metadata.and_then(|metadata| {
+                ShortVolume::measure_if_short(metadata.path(), metadata.compute_reserve_bytes(rule))
+            });
             let reserve = rule.bytes_for_path(&path);
-            ShortVolume::measure(path, reserve).into_iter().chain(metadata).collect()
+            ShortVolume::measure_if_short(path, reserve).into_iter().chain(metadata).collect()
         })
         .await
     }
 
-    async fn check_volumes(&mut self, volumes: Vec<ShortVolume>) -> Result<(), DiskFailure> {
+    async fn require_space_can_be_freed(&mut self, volumes: Vec<ShortVolume>) -> Result<(), DiskFailure> {
         for volume in volumes {
             let directory = volume.directory.clone();
             if volume.ballast == 0 {
                 if run_blocking(move || ballast::is_out_of_space_now(&directory)).await? {
                     return Err(volume.full_failure(""));
                 }
-            } else if !self.run_trial(directory, volume.reserve).await? {
+            } else if !self.try_releasing_ballast_if_due(directory, volume.reserve).await? {
                 return Err(volume.full_failure(", and another program took the space that was released"));
             }
         }
@@ -82,16 +83,18 @@ impl OpenSpaceCheck {
     }
 
     /// Returns whether a trial was due, and showed that released space stays free.
-    async fn run_trial(&mut self, directory: PathBuf, reserve: u64) -> Result<bool, DiskFailure> {
+    async fn try_releasing_ballast_if_due(&mut self, directory: PathBuf, reserve: u64) -> Result<bool, DiskFailure> {
         if self.last_failure.is_some_and(|(ended_at, delay)| ended_at.elapsed() < delay) {
             return Ok(false);
         }
         let keep_bytes = self.last_failure.map_or(0, |_| ballast::space_to_reopen(reserve));
-        let Some(trial) = run_blocking(move || ReleaseTrial::begin(&directory, reserve, keep_bytes)).await? else {
+        let Some(trial) =
+            run_blocking(move || ReleaseTrial::release_part_of_ballast(&directory, reserve, keep_bytes)).await?
+        else {
             return Ok(false);
         };
         sleep(TRIAL_DURATION).await;
-        let has_passed = run_blocking(move || trial.reclaim()).await?;
+        let has_passed = run_blocking(move || trial.try_regrow_ballast()).await?;
         if !has_passed {
             let delay = self.last_failure.map_or(TRIAL_BACKOFF.first, |(_, delay)| TRIAL_BACKOFF.next_delay(delay));
             self.last_failure = Some((Instant::now(), delay));
@@ -110,7 +113,7 @@ struct ShortVolume {
 
 impl ShortVolume {
     /// Blocks the thread.
-    fn measure(directory: PathBuf, reserve: u64) -> Option<Self> {
+    fn measure_if_short(directory: PathBuf, reserve: u64) -> Option<Self> {
         let free = ballast::free_bytes(&directory).ok().filter(|free| *free < ballast::space_to_reopen(reserve))?;
         Some(Self { ballast: ballast::releasable_for_opening(&directory), directory, reserve, free })
     }

@@ -43,7 +43,10 @@ pub async fn serve_reads_while_full(state: &NodeState, disk: &Arc<LocalDisk>, wh
     disk.stop.cancel();
     disk.store.stop_growing_ballast();
     state.read_only_disks.write().insert(disk.id(), disk.clone());
-    state.remove_disk(disk, DiskFailureKind::Full.with_reason(format!("it is full and serves only reads: {why}")));
+    state.move_disk_to_absent(
+        disk,
+        DiskFailureKind::Full.with_reason(format!("it is full and serves only reads: {why}")),
+    );
     let failure = wait_for_space(disk).await;
     state.read_only_disks.write().remove(&disk.id());
     failure
@@ -55,7 +58,7 @@ async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let polled = disk.clone();
         let poll = runtime::spawn_blocking(move || match polled.check_health().map_err(|cause| cause.failure) {
-            Ok(()) | Err(DiskFailure { kind: DiskFailureKind::Full, .. }) => Ok(can_reopen(&polled)),
+            Ok(()) | Err(DiskFailure { kind: DiskFailureKind::Full, .. }) => Ok(try_free_space_for_reopen(&polled)),
             Err(failure) => Err(failure),
         });
         match tokio::time::timeout(POLL_TIMEOUT, poll).await {
@@ -63,19 +66,20 @@ async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
             Ok(Ok(Ok(false))) => {}
             Ok(Ok(Err(failure))) => return Some(failure),
             Ok(Err(error)) => return Some(DiskFailureKind::Unknown.with_reason(error)),
-            Err(_) => return Some(disk.hang_failure(&format!("did not respond within {POLL_TIMEOUT:?}"))),
+            Err(_) => return Some(disk.describe_hang_as_failure(&format!("did not respond within {POLL_TIMEOUT:?}"))),
         }
     }
 }
 
 /// Whether the disk has enough free space to be reopened. Until it does, it stays open, because closing it would end
 /// the reads. Blocks the thread.
-fn can_reopen(disk: &LocalDisk) -> bool {
+fn try_free_space_for_reopen(disk: &LocalDisk) -> bool {
     // Stop background work; otherwise RocksDB resumes by itself, using the files whose writes failed.
     disk.db.database().cancel_all_background_work(false);
     let reserve = disk.initial_reserve;
     let metadata_reserve = disk.metadata_volume.as_deref().map_or(reserve, MetadataVolume::reserve_share);
-    let needed = ballast::space_to_reopen(metadata_reserve).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD_BYTES);
+    let needed =
+        ballast::space_to_reopen(metadata_reserve).max(disk.db.estimate_unflushed_bytes() + OPEN_OVERHEAD_BYTES);
     ensure_free_space(&disk.metadata_path, metadata_reserve, needed)
         && (disk.metadata_volume.is_none()
             || ensure_free_space(disk.path(), reserve, ballast::space_to_reopen(reserve).max(OPEN_OVERHEAD_BYTES)))
@@ -88,5 +92,5 @@ fn ensure_free_space(directory: &Path, reserve: u64, needed: u64) -> bool {
     if missing <= ballast::releasable_for_deletes(directory, reserve) {
         ballast::release_for_deletes(directory, reserve, missing);
     }
-    missing <= needed / 8 && ballast::can_allocate(directory, needed)
+    missing <= needed / 8 && ballast::try_trial_allocation(directory, needed)
 }

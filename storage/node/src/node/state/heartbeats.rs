@@ -52,7 +52,7 @@ impl NodeState {
                 ended: stopped.collect(),
             }
         };
-        let disks = self.local_disks();
+        let disks = self.open_local_disks();
         {
             let mut peers = self.peers.lock();
             disks.iter().for_each(|disk| peers.record_local_sync_position(self.local_disk_location(disk)));
@@ -77,9 +77,9 @@ impl NodeState {
     /// # Errors
     /// The error code and message with which the heartbeat is rejected.
     pub fn process_heartbeat(&self, heartbeat: &FullHeartbeat, is_response: bool) -> Result<(), HeartbeatRejection> {
-        self.check_sender(&heartbeat.node, heartbeat.cluster, heartbeat.generation)?;
+        self.require_same_cluster_generation(&heartbeat.node, heartbeat.cluster, heartbeat.generation)?;
         let result = self.peers.lock().process_heartbeat(heartbeat, is_response);
-        result.map_err(|conflict| self.reject_heartbeat(&heartbeat.node, "refused", conflict.to_string()))?;
+        result.map_err(|conflict| self.record_heartbeat_rejection(&heartbeat.node, "refused", conflict.to_string()))?;
         self.publish_disk_locations();
         self.stop_stale_disks();
         self.publish_disks_up();
@@ -93,9 +93,10 @@ impl NodeState {
     /// # Errors
     /// See [`Self::process_heartbeat`].
     pub fn process_delta_heartbeat(&self, beat: &DeltaHeartbeat, is_response: bool) -> Result<(), HeartbeatRejection> {
-        self.check_sender(&beat.node, beat.cluster, beat.generation)?;
+        self.require_same_cluster_generation(&beat.node, beat.cluster, beat.generation)?;
         let result = self.peers.lock().process_delta_heartbeat(beat, is_response);
-        let changes = result.map_err(|conflict| self.reject_heartbeat(&beat.node, "refused", conflict.to_string()))?;
+        let changes =
+            result.map_err(|conflict| self.record_heartbeat_rejection(&beat.node, "refused", conflict.to_string()))?;
         self.publish_disk_changes(&changes.disks);
         self.stop_stale_disks();
         self.prefer_reported_leaders(changes.groups.into_iter());
@@ -104,7 +105,7 @@ impl NodeState {
     }
 
     /// Checks that the sender of a heartbeat belongs to this cluster and its generation.
-    fn check_sender(
+    fn require_same_cluster_generation(
         &self,
         node: &NodeEntry,
         cluster: ClusterId,
@@ -113,7 +114,7 @@ impl NodeState {
         if cluster != self.cluster {
             self.formation.record_foreign_caller(&node.address);
             let why = format!("the sender belongs to cluster {cluster}, not to cluster {}", self.cluster);
-            return Err(self.reject_heartbeat(node, StaleContextError::OtherCluster.code(), why));
+            return Err(self.record_heartbeat_rejection(node, StaleContextError::OtherCluster.code(), why));
         }
         let relation = self.map().generation.compare_stamp(generation);
         if relation == GenerationRelation::Newer {
@@ -121,10 +122,10 @@ impl NodeState {
             self.map_refresh_due.notify_one();
         }
         StaleContextError::require_same_generation(relation)
-            .map_err(|stale| self.reject_heartbeat(node, stale.code(), stale.to_string()))
+            .map_err(|stale| self.record_heartbeat_rejection(node, stale.code(), stale.to_string()))
     }
 
-    fn reject_heartbeat(&self, node: &NodeEntry, code: &'static str, why: String) -> HeartbeatRejection {
+    fn record_heartbeat_rejection(&self, node: &NodeEntry, code: &'static str, why: String) -> HeartbeatRejection {
         self.peers.lock().record_refused_node(node, &why);
         (code, why)
     }
@@ -170,11 +171,11 @@ impl NodeState {
         }
         let map = self.map();
         let voters = map.group(ROOT_GROUP).into_iter().flat_map(|root| &root.replicas).map(|(_, disk)| *disk);
-        voters.filter(|disk| self.is_up(*disk)).filter_map(|disk| self.rpc.responsive_address(disk)).collect()
+        voters.filter(|disk| self.is_up(*disk)).filter_map(|disk| self.rpc.disk_address_unless_avoided(disk)).collect()
     }
 
     /// Returns a relay's overview if this node depends on relays and one responds, and otherwise its own.
-    pub(super) async fn complete_overview(&self) -> ClusterOverview {
+    pub(super) async fn fetch_relay_or_own_overview(&self) -> ClusterOverview {
         for address in self.relay_addresses().into_iter().take(MAX_OVERVIEW_ATTEMPTS) {
             match self.rpc.fetch_relay_overview(&address).await {
                 Ok(mut overview) => {
@@ -207,7 +208,7 @@ impl NodeState {
         }];
         let refused = {
             let peers = self.peers.lock();
-            nodes.extend(peers.node_reports());
+            nodes.extend(peers.heartbeat_states());
             let own = own.old_copies.iter().map(|path| RefusedNode {
                 node: self.node_id,
                 address: self.node_entry.address.clone(),

@@ -41,22 +41,22 @@ impl MapExchange {
 }
 
 /// Passes each Raft group's voters to `replicas`, which needs them to reach groups that have no local replica.
-pub fn publish_members(replicas: &LocalReplicas, map: &ClusterMap) {
+pub fn pass_voters_to_replicas(replicas: &LocalReplicas, map: &ClusterMap) {
     for group in &map.groups {
-        replicas.set_members(group.id, group.replicas.clone());
+        replicas.set_members_to_contact(group.id, group.replicas.clone());
     }
 }
 
 impl NodeState {
     /// Adopts a cluster map, unless a newer one is already known.
-    pub fn adopt_map(&self, map: ClusterMap) {
+    pub fn adopt_map_if_newer(&self, map: ClusterMap) {
         let mut current = self.map.write();
         if !map.supersedes(&current) {
             return;
         }
         if map.generation != current.generation {
             tracing::warn!(from = %current.epoch, to = %map.epoch, "the cluster was recovered; switching to the recovered map");
-            self.rpc.set_cluster(&map);
+            self.rpc.set_cluster_stamp(&map);
         }
         // Rows change several times a second while data moves.
         let only_rows = map.layout.uses_ranges() && differ_only_in_rows(&current, &map);
@@ -68,7 +68,7 @@ impl NodeState {
             } else {
                 tracing::info!(epoch = %map.epoch, disks = map.disks.len(), "adopted a new cluster map");
             }
-            publish_members(&self.replicas, &map);
+            pass_voters_to_replicas(&self.replicas, &map);
         }
         let should_announce = !only_rows || heartbeat_plan::is_full_mesh(&map, self.level());
         let epoch = map.epoch;
@@ -117,12 +117,13 @@ impl NodeState {
     pub async fn fetch_announced_map(&self) -> bool {
         let Some((epoch, address)) = self.map_exchange.announced.lock().take() else { return false };
         if epoch > self.map().epoch {
-            let _ = tokio::time::timeout(REFRESH_TIMEOUT, self.fetch_map(&address, MapFreshness::Cached)).await;
+            let _ =
+                tokio::time::timeout(REFRESH_TIMEOUT, self.fetch_and_adopt_map(&address, MapFreshness::Cached)).await;
         }
         epoch <= self.map().epoch
     }
 
-    async fn fetch_map(&self, address: &str, freshness: MapFreshness) -> bool {
+    async fn fetch_and_adopt_map(&self, address: &str, freshness: MapFreshness) -> bool {
         let known_map = self.map();
         let fetched = match self.supports_map_deltas() {
             true => self.rpc.fetch_newer_map(address, &known_map, freshness).await,
@@ -131,7 +132,7 @@ impl NodeState {
         match fetched {
             Ok(map) if map.cluster == self.cluster && map.generation == known_map.generation => {
                 if map.epoch > known_map.epoch {
-                    self.adopt_map(Arc::unwrap_or_clone(map));
+                    self.adopt_map_if_newer(Arc::unwrap_or_clone(map));
                 }
                 true
             }
@@ -149,15 +150,15 @@ impl NodeState {
         let fetch = async {
             // The leader's node sends only the changes; the root group would send the whole map.
             let leader = self.replicas.leader(ROOT_GROUP).or_else(|| self.peers.lock().reported_leader(ROOT_GROUP));
-            let address = leader.and_then(|(_, disk)| self.rpc.responsive_address(disk));
+            let address = leader.and_then(|(_, disk)| self.rpc.disk_address_unless_avoided(disk));
             if let Some(address) = address.filter(|_| self.supports_map_deltas())
-                && self.fetch_map(&address, MapFreshness::Committed).await
+                && self.fetch_and_adopt_map(&address, MapFreshness::Committed).await
             {
                 return true;
             }
             self.read_root_map().await
         };
-        self.map_exchange.refreshes.run(REFRESH_TIMEOUT, fetch).await
+        self.map_exchange.refreshes.run_or_share_later_run(REFRESH_TIMEOUT, fetch).await
     }
 
     async fn read_root_map(&self) -> bool {
@@ -165,13 +166,13 @@ impl NodeState {
             match self.replicas.query(ROOT_GROUP, Query::Map).await {
                 Ok(QueryResponse::Map(Some(map))) if map.cluster == self.cluster => {
                     let generation = map.generation.clone();
-                    self.adopt_map(*map);
+                    self.adopt_map_if_newer(*map);
                     self.map().generation == generation
                 }
                 _ => false,
             }
         };
-        self.map_exchange.root_reads.run(REFRESH_TIMEOUT, read).await
+        self.map_exchange.root_reads.run_or_share_later_run(REFRESH_TIMEOUT, read).await
     }
 
     /// Serves another process's request for the cluster map.

@@ -29,7 +29,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
-use self::maps::{MapExchange, publish_members};
+use self::maps::{MapExchange, pass_voters_to_replicas};
 use super::disk::{AbsentDisk, DiskResources, LocalDisk};
 use super::formation::FormationTracker;
 use super::level::{self, NodeLevels};
@@ -110,8 +110,8 @@ impl NodeState {
         } = parts;
         let peers = PeerTable::new(identity.node, session, locations);
         rpc.set_disk_locations(peers.remote_disk_addresses(), &peers.disk_locations());
-        rpc.set_cluster(&map);
-        publish_members(&replicas, &map);
+        rpc.set_cluster_stamp(&map);
+        pass_voters_to_replicas(&replicas, &map);
         let map = Arc::new(map);
         resources.set_map(map.clone());
         let repair_limiter = RepairLimiter::new(options.repair.least_rate, options.repair.rate);
@@ -196,7 +196,7 @@ impl NodeState {
     }
 
     fn stop_stale_disks(&self) {
-        for disk in self.local_disks() {
+        for disk in self.open_local_disks() {
             // A stale disk stops itself, and its supervisor then closes it.
             let _ = self.check_not_stale(&disk);
         }
@@ -229,7 +229,7 @@ impl NodeState {
         self.heartbeat_due.notify_one();
     }
 
-    pub fn remove_disk(&self, disk: &LocalDisk, reason: DiskFailure) {
+    pub fn move_disk_to_absent(&self, disk: &LocalDisk, reason: DiskFailure) {
         metrics::gauge!("cairn_disk_up", "disk" => disk.id().to_string()).set(0.0);
         self.absent_disks.lock().insert(disk.path().to_owned(), reason);
         self.open_disks.write().remove(&disk.id());
@@ -254,7 +254,7 @@ impl NodeState {
         absent
     }
 
-    pub fn local_disks(&self) -> Vec<Arc<LocalDisk>> {
+    pub fn open_local_disks(&self) -> Vec<Arc<LocalDisk>> {
         let mut disks: Vec<_> = self.open_disks.read().values().cloned().collect();
         disks.sort_by(|left, right| left.path().cmp(right.path()));
         disks
@@ -282,7 +282,7 @@ impl NodeState {
     /// address.
     pub fn is_ready(&self) -> bool {
         let ready = self.group_readiness();
-        !ready.is_empty() && ready.iter().all(|(_, ready)| *ready) && self.formation.conflict().is_none()
+        !ready.is_empty() && ready.iter().all(|(_, ready)| *ready) && self.formation.recent_address_conflict().is_none()
     }
 
     /// Whether the leader of the group is a replica of this process.
@@ -388,7 +388,7 @@ impl ClusterDisks for NodeState {
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
         match self.find_open_disk(id) {
             Some(disk) => Some(disk),
-            None => self.rpc.repair_disk(id),
+            None => self.rpc.repair_service(id),
         }
     }
 
@@ -423,7 +423,7 @@ impl ClusterDisks for NodeState {
     }
 
     fn own_report(&self) -> Option<NodeReport> {
-        Some(report::own_report(self))
+        Some(report::build_own_report(self))
     }
 
     fn reports(&self) -> BoxFuture<'_, Vec<NodeReport>> {
@@ -431,7 +431,7 @@ impl ClusterDisks for NodeState {
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
-        self.complete_overview().map(Ok).boxed()
+        self.fetch_relay_or_own_overview().map(Ok).boxed()
     }
 }
 

@@ -99,7 +99,7 @@ impl DiskRepairState {
                 (Ok(_), Some(error)) if can_be_replaced(state, disk.id()) => {
                     // The disk then gets new replicas, like one whose metadata does not open.
                     let why = format!("Corruption: the database would not open again: {error}");
-                    db.fail_with_kind(DatabaseErrorKind::Corruption, &why);
+                    db.mark_failed_with_kind(DatabaseErrorKind::Corruption, &why);
                     return std::future::pending().await;
                 }
                 (Ok(_), Some(error)) => {
@@ -111,7 +111,7 @@ impl DiskRepairState {
                 (Ok(holes), None) if holes.is_empty() => continue,
                 (Ok(holes), None) => match prepare_metadata_repair(state, db, holes).await {
                     Ok(prepared) => {
-                        self.back_off();
+                        self.postpone_next_attempt();
                         return prepared;
                     }
                     Err(obstacle) => obstacle,
@@ -122,18 +122,18 @@ impl DiskRepairState {
                 "damaged metadata cannot be repaired now; will retry"
             );
             db.set_repair_obstacle(obstacle);
-            self.back_off();
+            self.postpone_next_attempt();
         }
     }
 
-    fn back_off(&mut self) {
+    fn postpone_next_attempt(&mut self) {
         self.next_attempt = Instant::now() + self.retry_delay;
         self.retry_delay = REPAIR_BACKOFF.next_delay(self.retry_delay);
     }
 
     /// Fetches the damaged metadata's records from other replicas, once the disk has stopped.
-    pub async fn fetch_patch(&mut self, prepared: PreparedMetadataRepair) {
-        let patch = prepared.fetch_patch().await;
+    pub async fn fetch_and_store_patch(&mut self, prepared: PreparedMetadataRepair) {
+        let patch = prepared.fetch_patch_and_resume_peers().await;
         self.pending.obstacle.lock().clone_from(&patch.obstacle);
         self.pending.patch = Some(Arc::new(patch));
     }
@@ -163,7 +163,7 @@ impl DiskRepairState {
         self.unrepairable.take()
     }
 
-    pub fn pending(&self) -> PendingDiskRepairs {
+    pub fn pending_repairs(&self) -> PendingDiskRepairs {
         self.pending.clone()
     }
 
@@ -221,7 +221,7 @@ async fn prepare_metadata_repair(
     }
     let allowed = state.level().require(ClusterLevel::V2, "repair from other nodes");
     let may_contact = |disk| state.is_local(disk) || (allowed.is_ok() && ClusterDisks::is_up(state, disk));
-    state.replicas.prepare_repair(db, holes, may_contact).await.map_err(|obstacle| match &allowed {
+    state.replicas.pause_peers_for_repair(db, holes, may_contact).await.map_err(|obstacle| match &allowed {
         Err(too_low) if state.map().nodes.len() > 1 => format!("{obstacle}; {too_low}"),
         _ => obstacle,
     })

@@ -56,7 +56,7 @@ pub async fn supervise_disk(context: Arc<NodeContext>, path: PathBuf, disk: Opti
     let state = &context.state;
     let read_only =
         state.read_only_disks.write().extract_if(|_, disk| disk.path() == path).next().map(|(_, disk)| disk);
-    match state.local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
+    match state.open_local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
         Some(disk) => take_down_disk(state, disk, DiskFailureKind::Unknown.with_reason(panicked)).await,
         None => state.mark_disk_absent(path, DiskFailureKind::Unknown.with_reason(panicked)),
     }
@@ -84,7 +84,7 @@ async fn monitor_disk(context: Arc<NodeContext>, path: PathBuf, mut disk: Option
                     DiskFailureKind::Repairing.with_reason("its damaged metadata is being repaired"),
                 )
                 .await;
-                repair.fetch_patch(prepared).await;
+                repair.fetch_and_store_patch(prepared).await;
                 continue;
             }
             // Damaged data does not mean that the device is faulty.
@@ -133,7 +133,8 @@ fn start_disk_tasks(context: &Arc<NodeContext>, disk: &Arc<LocalDisk>) {
         Box::pin(repair::maintain_ranges(repair::RangeDisk { node, id, store, scan_progress: scan, progress })).await;
     });
     let inputs = (context.clone(), disk.store.clone(), disk.scrub.clone());
-    let scrub = tasks::SCRUB.run(inputs, move |(context, store, scrub)| repair::scrub_disk(context, id, store, scrub));
+    let scrub = tasks::SCRUB
+        .run(inputs, move |(context, store, scrub)| repair::scrub_disk_until_cancelled(context, id, store, scrub));
     let inputs = (context.clone(), disk.store.clone(), disk.scan_progress.clone());
     let sweep =
         tasks::EARLY_SWEEP.run(inputs, move |(context, store, scan)| repair::run_early_sweep(context, id, store, scan));
@@ -164,7 +165,7 @@ async fn wait_for_disk_failure(state: &NodeState, disk: &Arc<LocalDisk>) -> Clas
                 state.replicas.move_leaders_off_disk(disk.id()).await;
                 let Ok(result) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
                     let within = (HEALTH_CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
-                    return disk.hang_failure(&format!("did not respond within {within} seconds")).into();
+                    return disk.describe_hang_as_failure(&format!("did not respond within {within} seconds")).into();
                 };
                 disk.mark_up();
                 result
@@ -193,11 +194,11 @@ async fn take_down_disk(state: &NodeState, disk: Arc<LocalDisk>, failure: DiskFa
 /// Takes the disk out of use and stops everything on it.
 async fn close_disk(state: &NodeState, disk: Arc<LocalDisk>, why: DiskFailure) {
     let id = disk.id();
-    state.remove_disk(&disk, why);
+    state.move_disk_to_absent(&disk, why);
     let replicas = state.replicas.clone();
     // A hung disk also hangs while closing. Its tasks are then abandoned.
     let closing = tokio::spawn(async move {
-        replicas.remove_disk(id).await;
+        replicas.stop_disk_replicas_and_close(id).await;
         disk.close().await;
     });
     if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
@@ -216,7 +217,7 @@ async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &m
                 Err(ReopenError::MetadataLost(disk, DiskFailureKind::MetadataLost.with_reason(DAMAGED_AGAIN_REASON)))
             }
             _ => match space_check.check_for_reopening().await {
-                Ok(()) => try_reopen_disk(state, path, repair.pending()).await,
+                Ok(()) => try_reopen_disk(state, path, repair.pending_repairs()).await,
                 Err(full) => Err(ReopenError::NotReady(full)),
             },
         };
@@ -229,8 +230,8 @@ async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &m
                 state.add_disk(disk.clone());
                 // A new or moved disk may have been closed while its node registered.
                 if context.client.map().disk(disk.id()).is_none_or(|entry| entry.node != state.node_id) {
-                    let registration =
-                        tasks::REGISTRATION.run(context.clone(), |context| form::register_node(context, None));
+                    let registration = tasks::REGISTRATION
+                        .run(context.clone(), |context| form::register_node_until_success(context, None));
                     tokio::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
                 }
                 return disk;
@@ -292,7 +293,7 @@ async fn try_reopen_disk(
         descriptors::check_free_for_disk().map_err(|error| {
             ReopenError::NotReady(DiskFailure::from_system_error(format!("it cannot be reopened: {error}")))
         })?;
-        let disks_in_use: Vec<_> = node_state.local_disks().iter().map(|disk| disk.id()).collect();
+        let disks_in_use: Vec<_> = node_state.open_local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| ReopenError::NotReady(to_disk_failure(error)))?;
         let directory = directory::reclaim_directory(&path, node_state.cluster, node_state.node_id, &disks_in_use)
             .map_err(ReopenError::NotReady)?;
@@ -304,7 +305,7 @@ async fn try_reopen_disk(
                 _ => ReopenError::Unusable(why),
             })?;
         // The cluster level may have risen while the disk was away.
-        let levels = disk.identity_file.levels().merge(node_state.levels.current());
+        let levels = disk.identity_file.levels().max_of_each(node_state.levels.current());
         if levels != disk.identity_file.levels() {
             let stored = disk.identity_file.update(|identity| identity.levels = levels);
             stored.map_err(|error| ReopenError::Unusable(DiskFailure::from_system_error(error)))?;
@@ -319,7 +320,7 @@ async fn try_reopen_disk(
         Err(why) => Err(why.into()),
     };
     if let Err(ClassifiedFailure { failure: why, database_error }) = started {
-        state.replicas.remove_disk(disk.id()).await;
+        state.replicas.stop_disk_replicas_and_close(disk.id()).await;
         disk.close().await;
         let is_beyond_rebuild = was_damaged && database_error.is_damage();
         return Err(if is_beyond_rebuild {

@@ -135,7 +135,7 @@ impl DiskDb {
 
     /// Returns the names of S3 objects whose bodies the last scan could not read. Reads the affected Raft groups;
     /// blocks.
-    pub fn damaged_objects(&self) -> Vec<String> {
+    pub fn find_damaged_object_names(&self) -> Vec<String> {
         let holes = self.unreadable_ranges();
         let stores = self.damage.state.lock().stores.clone();
         let mut objects = Vec::new();
@@ -160,7 +160,7 @@ impl DiskDb {
     pub fn mark_damaged_families(&self) {
         let errors = self.damage.state.lock().pending_errors.clone();
         let affected: Vec<_> = errors.iter().flat_map(|error| self.families_affected_by(error)).collect();
-        self.update_damage(|state| {
+        self.update_damage_and_mark_file(|state| {
             state.families.extend(affected);
             state.pending_errors.retain(|error| !errors.contains(error));
         });
@@ -181,7 +181,7 @@ impl DiskDb {
 
     /// Applies `change` to the known damage. If the set of damaged column families changed, updates the mark file and
     /// pauses or resumes their compaction. Blocks the thread.
-    fn update_damage(&self, change: impl FnOnce(&mut DamageState)) {
+    fn update_damage_and_mark_file(&self, change: impl FnOnce(&mut DamageState)) {
         let _marking = self.damage.mark_file_lock.lock();
         let families = {
             let mut state = self.damage.state.lock();

@@ -16,7 +16,7 @@ use rocksdb::{WriteBatch, WriteOptions};
 use tokio_util::sync::CancellationToken;
 
 use super::super::keys;
-use super::scan::{END_KEY, find_holes, remove_directory, uncached_iterator};
+use super::scan::{END_KEY, remove_tree_if_exists, scan_for_unreadable_ranges, uncached_iterator};
 use crate::consensus::{LogId, codec};
 use crate::disk_db::{DiskDb, DiskDbOpenError, LOG_FAMILY, STATE_FAMILY, column_family};
 use crate::hole::UnreadableRange;
@@ -72,18 +72,18 @@ pub fn rebuild_damaged_families(
     }
     let staging = old.incoming_dir().join("rebuild");
     if let Err(error) = build_staged_database(&old, &staging, &plan, open) {
-        remove_directory(&staging)?;
+        remove_tree_if_exists(&staging)?;
         return Err(error);
     }
     let mut damaged = old.damage.state.lock().families.clone();
     damaged.retain(|name| !plan.families.contains(name));
     // Close the old database first; otherwise it would delete the new one's files that have the same names.
-    close_exclusive(old)?;
-    remove_directory(&path.join(REPLACED_DB_DIR))?;
+    close_or_fail_if_in_use(old)?;
+    remove_tree_if_exists(&path.join(REPLACED_DB_DIR))?;
     durable::rename(&path.join("db"), &path.join(REPLACED_DB_DIR))?;
     durable::rename(&staging.join("db"), &path.join("db"))?;
     let new = open(path)?;
-    new.update_damage(|state| state.families = damaged);
+    new.update_damage_and_mark_file(|state| state.families = damaged);
     metrics::counter!("cairn_meta_rebuilds_total").increment(1);
     Ok(plan.families.into_iter().collect())
 }
@@ -95,12 +95,12 @@ pub(crate) fn undo_interrupted_swap(path: &Path) -> io::Result<()> {
     let replaced = path.join(REPLACED_DB_DIR);
     match (replaced.try_exists()?, current.try_exists()?) {
         (true, false) => durable::rename(&replaced, &current),
-        (true, true) => remove_directory(&replaced),
+        (true, true) => remove_tree_if_exists(&replaced),
         (false, _) => Ok(()),
     }
 }
 
-fn close_exclusive(db: Arc<DiskDb>) -> io::Result<()> {
+fn close_or_fail_if_in_use(db: Arc<DiskDb>) -> io::Result<()> {
     let database = Arc::downgrade(db.database());
     db.close();
     drop(db);
@@ -202,7 +202,7 @@ fn build_staged_database(
     for name in &plan.families {
         new.database().drop_cf(name).map_err(io::Error::other)?;
     }
-    close_exclusive(new)?;
+    close_or_fail_if_in_use(new)?;
 
     // Opening creates the dropped column families again, with their options.
     let new = open(staging)?;
@@ -222,7 +222,7 @@ fn build_staged_database(
         let starts = std::iter::once(&[][..]).chain(holes().map(|hole| hole.to.as_slice()));
         let ends = holes().map(|hole| hole.from.as_slice()).chain([&END_KEY[..]]);
         for (from, to) in starts.zip(ends).filter(|(from, to)| from < to) {
-            copy_range(old, name, from, to, &mut put)?;
+            pass_range_records_to(old, name, from, to, &mut put)?;
         }
     }
     for (name, key, value) in &plan.records {
@@ -233,15 +233,15 @@ fn build_staged_database(
         return Err(io::Error::other("failed to flush the rebuilt database"));
     }
     for name in &plan.families {
-        if !find_holes(new.database(), name, &CancellationToken::new())?.is_empty() {
+        if !scan_for_unreadable_ranges(new.database(), name, &CancellationToken::new())?.is_empty() {
             return Err(io::Error::other(format!("the rebuilt column family {name} cannot be read back")));
         }
     }
-    close_exclusive(new)
+    close_or_fail_if_in_use(new)
 }
 
 /// Passes each record of column family `name` in `from..to` to `put`.
-fn copy_range(
+fn pass_range_records_to(
     old: &DiskDb,
     name: &str,
     from: &[u8],

@@ -31,9 +31,9 @@ impl DiskDb {
         let _scanning = self.damage.scan_lock.lock();
         let known_errors = self.damage.state.lock().pending_errors.clone();
         let path = self.incoming_dir().join("scan");
-        remove_directory(&path)?;
+        remove_tree_if_exists(&path)?;
         let scan = |db: &DB| -> io::Result<Vec<UnreadableRange>> {
-            let holes = self.family_names.iter().map(|name| find_holes(db, name, stop));
+            let holes = self.family_names.iter().map(|name| scan_for_unreadable_ranges(db, name, stop));
             Ok(holes.collect::<io::Result<Vec<_>>>()?.concat())
         };
         // Scan a checkpoint, because the live database would serve cached blocks and hide damage on the disk. Creating
@@ -53,10 +53,10 @@ impl DiskDb {
                 scan(self.database())
             }
         };
-        remove_directory(&path)?;
+        remove_tree_if_exists(&path)?;
         let holes = holes?;
         let affected = fatal.as_deref().map(|error| self.families_affected_by(error)).unwrap_or_default();
-        self.update_damage(|state| {
+        self.update_damage_and_mark_file(|state| {
             state.pending_errors.retain(|error| !known_errors.contains(error));
             state.families = holes.iter().map(|hole| hole.family).chain(affected).collect();
             state.holes.clone_from(&holes);
@@ -99,7 +99,7 @@ impl DiskDb {
     }
 }
 
-pub(super) fn remove_directory(path: &Path) -> io::Result<()> {
+pub(super) fn remove_tree_if_exists(path: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -128,7 +128,11 @@ fn stopped_at_damage(iterator: &DBRawIteratorWithThreadMode<'_, DB>) -> io::Resu
     }
 }
 
-pub(super) fn find_holes(db: &DB, name: &'static str, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
+pub(super) fn scan_for_unreadable_ranges(
+    db: &DB,
+    name: &'static str,
+    stop: &CancellationToken,
+) -> io::Result<Vec<UnreadableRange>> {
     let is_readable_from = |key: &[u8]| -> io::Result<bool> {
         if stop.is_cancelled() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -218,13 +222,13 @@ mod tests {
 
     use super::*;
 
-    fn key() -> impl Strategy<Value = Vec<u8>> {
+    fn key_strategy() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(prop::sample::select(vec![0u8, 1, 0x7f, 0xfe]), 0..6)
     }
 
     proptest! {
         #[test]
-        fn a_hole_ends_between_its_last_bad_key_and_the_next_key(from in key(), last_bad in key(), next in key()) {
+        fn a_hole_ends_between_its_last_bad_key_and_the_next_key(from in key_strategy(), last_bad in key_strategy(), next in key_strategy()) {
             let mut keys = [from, last_bad, next];
             keys.sort();
             let [from, last_bad, next] = keys;
@@ -237,7 +241,7 @@ mod tests {
         }
 
         #[test]
-        fn the_part_of_a_hole_within_a_prefix_has_the_same_keys(from in key(), to in key(), prefix in key(), suffix in key()) {
+        fn the_part_of_a_hole_within_a_prefix_has_the_same_keys(from in key_strategy(), to in key_strategy(), prefix in key_strategy(), suffix in key_strategy()) {
             prop_assume!(from < to);
             let hole = UnreadableRange { family: "any", from, to };
             let is_within = hole.within_prefix(&prefix).is_some_and(|(from, to)| from <= suffix && to.is_none_or(|to| suffix < to));

@@ -22,12 +22,12 @@ const BUDGET_UNIT_BYTES: usize = 64 << 10;
 pub(crate) struct PipelinedAppendBudget(pub(super) Arc<Semaphore>);
 
 impl PipelinedAppendBudget {
-    pub(crate) fn outgoing() -> Self {
+    pub(crate) fn for_outgoing() -> Self {
         Self(memory::metered_semaphore(MemoryPart::Queues, Self::total_units(), BUDGET_UNIT_BYTES))
     }
 
     /// The transport already reports the memory of incoming messages.
-    pub(crate) fn incoming() -> Self {
+    pub(crate) fn for_incoming() -> Self {
         Self(Arc::new(Semaphore::new(Self::total_units())))
     }
 

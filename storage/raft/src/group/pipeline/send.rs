@@ -175,7 +175,7 @@ impl AppendPipeline<'_> {
         let InFlightAppend { previous, last, backlog, is_pipelined, .. } = self.in_flight.pop_front()?;
         // A conflict may have waited for an earlier append, so its time says nothing about the link.
         if !matches!(response, Ok(AppendEntriesResponse::Conflict)) {
-            self.sizer.lock().record_append(backlog, elapsed, response.is_ok());
+            self.sizer.lock().adjust_limit_after_append(backlog, elapsed, response.is_ok());
         }
         let is_next_empty = match self.in_flight.front() {
             Some(next) => next.last == last,

@@ -190,7 +190,7 @@ async fn an_empty_append_delays_neither_the_next_entry_nor_the_previous() {
 #[tokio::test(start_paused = true)]
 async fn nothing_follows_an_append_that_was_shortened_for_a_slow_link() {
     let follower = ScriptedFollower::new(|_| success(1));
-    follower.sizer.lock().record_append(0, Duration::from_secs(5), false);
+    follower.sizer.lock().adjust_limit_after_append(0, Duration::from_secs(5), false);
     assert_eq!(follower.run_pipeline(requests(&[1, 5, 1], 16 << 10)).await, [(Some(1), 1), (Some(3), 2)]);
     assert_eq!(follower.sent_at.lock().len(), 2);
 }

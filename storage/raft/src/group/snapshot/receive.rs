@@ -83,7 +83,7 @@ impl Replica {
                 progress.cloned().map(RaftReply::SnapshotProgress).ok_or_else(frames_missing_error)
             }
             RaftMessageBody::SnapshotEnd { transfer, frames, digest, vote, last, membership } => {
-                self.db.snapshot_reservations.renew(self.group, u64::MAX);
+                self.db.snapshot_reservations.renew_and_deduct_arrived(self.group, u64::MAX);
                 let meta = SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: membership.try_into()? };
                 let install_result =
                     self.start_install(transfer, SnapshotTotals { frames, digest }, vote.into(), meta).await?;
@@ -113,7 +113,7 @@ impl Replica {
         };
         let space = self.check_space_for_snapshot();
         self.snapshot_receiver.has_overflowed.fetch_or(space.is_err(), Ordering::Relaxed);
-        self.db.snapshot_reservations.renew(self.group, frame.len() as u64);
+        self.db.snapshot_reservations.renew_and_deduct_arrived(self.group, frame.len() as u64);
         let path = self.db.incoming_dir().join(format!("{}-{}-{transfer:x}", self.group, self.id));
         let write = move || -> io::Result<RaftReply> {
             // Any error removes the spool, which may be what has filled the disk.
@@ -145,7 +145,7 @@ impl Replica {
             .ok_or_else(frames_missing_error)?;
         let raft = self.raft.clone();
         let task = tokio::spawn(async move {
-            let received = runtime::spawn_blocking(move || incoming.finish(totals.digest)).await;
+            let received = runtime::spawn_blocking(move || incoming.verify_digest_into_reader(totals.digest)).await;
             let received = received.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let snapshot: Snapshot<SnapshotData> = Snapshot { meta, snapshot: Box::new(received) };
             let response = raft.install_full_snapshot(vote, snapshot).await;

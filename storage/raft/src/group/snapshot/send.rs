@@ -144,7 +144,7 @@ impl<'a> SnapshotSender<'a> {
     }
 
     /// Whether the receiver has acknowledged the first frame, which is always sent alone.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn is_first_frame_acknowledged(&self) -> bool {
         self.statistics.round_trips > 0
     }
 
@@ -159,8 +159,8 @@ impl<'a> SnapshotSender<'a> {
         let digest = loop {
             match self.send_frames(&mut reading).await {
                 // Nothing is retained for a receiver that has never responded.
-                Err(SnapshotSendError::Interrupted(_)) if self.is_pipelined && self.has_begun() => {
-                    self.resume().await?
+                Err(SnapshotSendError::Interrupted(_)) if self.is_pipelined && self.is_first_frame_acknowledged() => {
+                    self.resync_with_receiver_progress().await?
                 }
                 result => break result?,
             }
@@ -189,7 +189,7 @@ impl<'a> SnapshotSender<'a> {
         let mut first_unsent = 0;
         (self.window.limit, self.window.in_flight) = (0, 0);
         loop {
-            self.check_hold()?;
+            self.require_active_log_hold()?;
             let may_send = calls.is_empty() || self.is_pipelined && self.window.in_flight < self.window.limit;
             if may_send && let Some((&offset, pending)) = self.pending.range(first_unsent..).next() {
                 let bytes = spooled_len(&pending.frame);
@@ -245,13 +245,13 @@ impl<'a> SnapshotSender<'a> {
     }
 
     /// Waits until the receiver responds again, and forgets the pending frames that it has.
-    async fn resume(&mut self) -> Result<(), SnapshotSendError> {
+    async fn resync_with_receiver_progress(&mut self) -> Result<(), SnapshotSendError> {
         tokio::time::sleep(RETRY_DELAY).await;
         let progress = match self.call_with_retries(&RaftMessageBody::SnapshotProgress { transfer: self.id }).await? {
             RaftReply::SnapshotProgress(progress) => progress,
             reply => return Err(unexpected_reply_error(reply)),
         };
-        for (_, arrived) in self.pending.extract_if(.., |offset, _| progress.contains(*offset)) {
+        for (_, arrived) in self.pending.extract_if(.., |offset, _| progress.has_frame_at(*offset)) {
             self.hold.record_progress(spooled_len(&arrived.frame));
         }
         self.statistics.resumptions += 1;
@@ -261,7 +261,7 @@ impl<'a> SnapshotSender<'a> {
 
     async fn call_with_retries(&self, body: &RaftMessageBody) -> Result<RaftReply, SnapshotSendError> {
         loop {
-            self.check_hold()?;
+            self.require_active_log_hold()?;
             match self.peer.call(body.clone()).await {
                 Err(SnapshotSendError::Interrupted(_)) => tokio::time::sleep(RETRY_DELAY).await,
                 result => return result,
@@ -269,10 +269,10 @@ impl<'a> SnapshotSender<'a> {
         }
     }
 
-    fn check_hold(&self) -> Result<(), SnapshotSendError> {
+    fn require_active_log_hold(&self) -> Result<(), SnapshotSendError> {
         let aborted =
             || SnapshotSendError::Aborted("the receiver has stalled, or the log has outgrown its limit".to_owned());
-        self.hold.is_active().then_some(()).ok_or_else(aborted)
+        self.hold.has_recent_progress().then_some(()).ok_or_else(aborted)
     }
 }
 

@@ -75,7 +75,7 @@ impl SimulatedLink {
                 return RaftReply::Installing;
             }
             RaftMessageBody::SnapshotEnd { frames, digest, vote, .. } if spool.has_frame_count(0, frames) => {
-                state.spool.take().unwrap().finish(digest).unwrap();
+                state.spool.take().unwrap().verify_digest_into_reader(digest).unwrap();
                 return RaftReply::SnapshotEnd(vote);
             }
             _ => panic!("a message is out of order"),

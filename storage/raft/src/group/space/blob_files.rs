@@ -54,22 +54,26 @@ pub fn count_oldest_that_fit(files: &[BlobFile], budget: u64) -> usize {
 mod tests {
     use super::*;
 
-    fn files(live: &[u64]) -> Vec<BlobFile> {
+    fn blob_files_with_live_bytes(live: &[u64]) -> Vec<BlobFile> {
         live.iter().map(|live| BlobFile { number: 0, bytes: 100, garbage_bytes: 100 - live }).collect()
     }
 
     #[test]
     fn the_oldest_files_are_chosen_within_the_budget() {
-        assert_eq!(count_oldest_that_fit(&files(&[10, 10, 10, 10]), 35), 3);
-        assert_eq!(count_oldest_that_fit(&files(&[40, 10]), 35), 0);
-        assert_eq!(count_oldest_that_fit(&files(&[100, 10, 100]), 1000), 2, "only up to the last garbage");
+        assert_eq!(count_oldest_that_fit(&blob_files_with_live_bytes(&[10, 10, 10, 10]), 35), 3);
+        assert_eq!(count_oldest_that_fit(&blob_files_with_live_bytes(&[40, 10]), 35), 0);
         assert_eq!(
-            count_oldest_that_fit(&files(&[1, 1, 1, 100, 100, 100]), 100),
+            count_oldest_that_fit(&blob_files_with_live_bytes(&[100, 10, 100]), 1000),
+            2,
+            "only up to the last garbage"
+        );
+        assert_eq!(
+            count_oldest_that_fit(&blob_files_with_live_bytes(&[1, 1, 1, 100, 100, 100]), 100),
             2,
             "any two files fit twice the budget"
         );
-        assert_eq!(count_oldest_that_fit(&files(&[1, 100]), 10), 1);
-        assert_eq!(count_oldest_that_fit(&files(&[100]), 1000), 0);
+        assert_eq!(count_oldest_that_fit(&blob_files_with_live_bytes(&[1, 100]), 10), 1);
+        assert_eq!(count_oldest_that_fit(&blob_files_with_live_bytes(&[100]), 1000), 0);
         assert_eq!(count_oldest_that_fit(&[], 1000), 0);
     }
 }

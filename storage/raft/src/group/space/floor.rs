@@ -66,9 +66,9 @@ impl LocalReplicas {
             return;
         };
         // This leader has committed the entry, so any log that reaches its index in this term or a later one has it.
-        let is_own_term = |committed: &LogId| Some(committed.committed_leader_id().term) == leader.leader_term();
+        let is_own_term = |committed: &LogId| Some(committed.committed_leader_id().term) == leader.term_if_leader();
         let committed =
-            leader.log.read_state().committed.filter(|committed| committed.index() >= index).filter(is_own_term);
+            leader.log.state_for_reads().committed.filter(|committed| committed.index() >= index).filter(is_own_term);
         let Some(floor) = committed.map(|committed| LogId::new(*committed.committed_leader_id(), index)) else {
             return;
         };
@@ -105,7 +105,7 @@ impl ReplicaRegistry {
     ) -> io::Result<SpaceReply> {
         let Some(db) = self.disk_db(disk) else { return Ok(SpaceReply::Declined) };
         let cannot_catch_up = match self.find_replica(group, replica) {
-            Some(running) => running.shortage.is_active(),
+            Some(running) => running.shortage.has_recent_shortage(),
             None => self.has_stopped(group, replica),
         };
         let raise = move || {
@@ -116,7 +116,7 @@ impl ReplicaRegistry {
             if !cannot_catch_up {
                 return Ok(SpaceReply::Declined);
             }
-            if db.is_exhausted() {
+            if db.is_space_exhausted() {
                 db.ballast_demand.request_space();
                 return Ok(SpaceReply::Declined);
             }

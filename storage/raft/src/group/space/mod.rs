@@ -76,18 +76,18 @@ fn min_free_for_writes(reserve: u64) -> u64 {
 
 impl DiskDb {
     /// Whether the disk had too little space for any write when it was last measured.
-    pub fn is_exhausted(&self) -> bool {
+    pub fn is_space_exhausted(&self) -> bool {
         self.writer().is_exhausted.load(Ordering::Relaxed)
     }
 
     /// Whether the disk was too full for any write, or `free` bytes suggest that it is now, so that
-    /// [`DiskDb::measure_space`] should run.
+    /// [`DiskDb::refresh_space_exhaustion`] should run.
     pub fn may_be_exhausted(&self, free: u64) -> bool {
-        self.is_exhausted() || free < min_free_for_writes(self.reserve_bytes)
+        self.is_space_exhausted() || free < min_free_for_writes(self.reserve_bytes)
     }
 
-    /// Measures the file system's free space and updates [`DiskDb::is_exhausted`]. Blocks the thread.
-    pub fn measure_space(&self) {
+    /// Measures the file system's free space and updates [`DiskDb::is_space_exhausted`]. Blocks the thread.
+    pub fn refresh_space_exhaustion(&self) {
         let floor = min_free_for_writes(self.reserve_bytes);
         let directory = self.path.parent().unwrap_or(&self.path);
         let Ok(mut free) = ballast::free_bytes(&self.path) else { return };
@@ -153,7 +153,7 @@ impl Replica {
             return Err(GroupRequestError::Full);
         }
         let is_starved = self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved;
-        if !(self.db.is_exhausted() || is_starved && command.consumes_space()) {
+        if !(self.db.is_space_exhausted() || is_starved && command.consumes_space()) {
             return Ok(());
         }
         // If this leader is about to transfer leadership, let the caller retry with the next leader.
@@ -178,7 +178,7 @@ impl Replica {
             self.log.last_log_id().is_none_or(|last| *last.committed_leader_id() < request.vote.leader_id)
                 && !self.space_levels.majority_has_space(&self.membership())
         };
-        if self.db.is_exhausted()
+        if self.db.is_space_exhausted()
             && entries.iter().any(|entry| matches!(entry.payload, Payload::Normal(_)))
             && !blocks_new_leader()
         {
@@ -250,7 +250,9 @@ impl ReplicaRegistry {
                 target.handle_snapshot_offer(bytes, is_measured).await
             }
             (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => target.check_snapshot_fits(bytes).await,
-            (SpaceRequest::Resign { committed }, Some(target)) => Ok(target.resign(committed.into())),
+            (SpaceRequest::Resign { committed }, Some(target)) => {
+                Ok(target.resign_if_blocked_by_own_state(committed.into()))
+            }
             (_, None) => return RaftReply::Refused(format!("replica {replica} of group {group} does not run here")),
         };
         reply.map_or_else(|error| RaftReply::Unavailable(error.to_string()), RaftReply::Space)
@@ -272,7 +274,7 @@ impl LocalReplicas {
     /// sending heartbeats.
     pub async fn move_leaders_off_disk(&self, disk: DiskId) {
         let replicas = self.registry.all_replicas();
-        let leaving = replicas.iter().filter(|replica| replica.db.disk() == disk && replica.leader_term().is_some());
+        let leaving = replicas.iter().filter(|replica| replica.db.disk() == disk && replica.term_if_leader().is_some());
         futures::future::join_all(leaving.map(|replica| replica.transfer_leadership(|_| true))).await;
     }
 
@@ -283,7 +285,7 @@ impl LocalReplicas {
         for replica in self.registry.all_replicas() {
             let membership = replica.membership();
             if levels.level_of(replica.db.disk()) == SpaceLevel::Starved
-                && replica.leader_term().is_some()
+                && replica.term_if_leader().is_some()
                 && levels.majority_has_space(&membership)
             {
                 let has_space =

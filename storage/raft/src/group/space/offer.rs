@@ -62,7 +62,7 @@ impl ReplicaRegistry {
             Some(bytes) => SpaceRequest::OfferSnapshot { bytes, is_measured: true },
             None => {
                 let db = leader.db.clone();
-                let stored = runtime::spawn_blocking(move || db.stored_bytes()).await.unwrap_or(u64::MAX);
+                let stored = runtime::spawn_blocking(move || db.measure_file_bytes()).await.unwrap_or(u64::MAX);
                 SpaceRequest::OfferSnapshot {
                     bytes: stored.saturating_mul(SNAPSHOT_ESTIMATE_FACTOR),
                     is_measured: false,
@@ -84,7 +84,7 @@ impl ReplicaRegistry {
     /// If `leader` leads, lets those lagging members on starved disks resign whose own state keeps them from catching up.
     /// Works in the background.
     pub(crate) fn check_starved_members(self: &Arc<Self>, leader: &Arc<Replica>) {
-        if leader.leader_term().is_none() || self.cluster_level() < ClusterLevel::V7 {
+        if leader.term_if_leader().is_none() || self.cluster_level() < ClusterLevel::V7 {
             return;
         }
         let starved: Vec<(ReplicaId, DiskId)> = leader.with_metrics(|metrics| {
@@ -135,9 +135,12 @@ impl ReplicaRegistry {
         let operation = OperationId { issued_ms: now_ms(), random: rand::random() };
         let envelope = CommandEnvelope { operation, command: Command::Nothing, judged: Vec::new(), author: None };
         let encoded = codec::encode_envelope(&envelope).ok()?;
-        let proposed =
-            tokio::time::timeout(REQUEST_TIMEOUT, leader.propose(envelope, encoded, self.cluster_level())).await;
-        proposed.ok()?.ok().and(leader.log.read_state().committed)
+        let proposed = tokio::time::timeout(
+            REQUEST_TIMEOUT,
+            leader.propose_and_await_apply(envelope, encoded, self.cluster_level()),
+        )
+        .await;
+        proposed.ok()?.ok().and(leader.log.state_for_reads().committed)
     }
 }
 
@@ -155,7 +158,7 @@ impl Replica {
             return Ok(SpaceReply::Declined);
         }
         let space = self.space_for_snapshot(bytes).await?;
-        match self.db.snapshot_reservations.reserve(self.group, space.needed, space.usable_bytes()) {
+        match self.db.snapshot_reservations.try_reserve(self.group, space.needed, space.usable_bytes()) {
             // With a separate metadata directory, the data directory may be the full one.
             SnapshotSpaceOutcome::Granted if self.check_space_for_snapshot().is_err() => {
                 self.db.snapshot_reservations.cancel(self.group);
@@ -167,7 +170,7 @@ impl Replica {
                 Ok(SpaceReply::Accepted)
             }
             SnapshotSpaceOutcome::TooLarge if is_measured => {
-                let shortage = self.snapshot_shortage(bytes, space).await?;
+                let shortage = self.measure_snapshot_shortage(bytes, space).await?;
                 Ok(self.record_snapshot_shortage(shortage))
             }
             SnapshotSpaceOutcome::TooLarge | SnapshotSpaceOutcome::Contended => Ok(SpaceReply::Declined),
@@ -177,7 +180,7 @@ impl Replica {
     /// Finds out whether this replica, if it refuses log entries, could catch up by a snapshot in place of its state.
     pub(super) async fn check_snapshot_fits(self: &Arc<Self>, bytes: u64) -> io::Result<SpaceReply> {
         if self.shortage.has_full_disk() {
-            let shortage = self.snapshot_shortage(bytes, self.space_for_snapshot(bytes).await?).await?;
+            let shortage = self.measure_snapshot_shortage(bytes, self.space_for_snapshot(bytes).await?).await?;
             if shortage.fits_without_state && shortage.missing_bytes > 0 {
                 return Ok(self.record_snapshot_shortage(shortage));
             }
@@ -192,10 +195,14 @@ impl Replica {
         Ok(SnapshotSpace { needed, free, min_free: self.db.reserve_bytes / 2 })
     }
 
-    async fn snapshot_shortage(self: &Arc<Self>, bytes: u64, space: SnapshotSpace) -> io::Result<SnapshotShortage> {
+    async fn measure_snapshot_shortage(
+        self: &Arc<Self>,
+        bytes: u64,
+        space: SnapshotSpace,
+    ) -> io::Result<SnapshotShortage> {
         self.start_measuring_state();
         let db = self.db.clone();
-        let stored = runtime::spawn_blocking(move || db.stored_bytes()).await?;
+        let stored = runtime::spawn_blocking(move || db.measure_file_bytes()).await?;
         let own_bytes = self.measured_state_bytes().map(|state| stored.min(state + self.log.size_bytes()));
         let missing_bytes = space.missing_bytes();
         Ok(SnapshotShortage { bytes, missing_bytes, fits_without_state: own_bytes >= Some(missing_bytes) })
@@ -233,7 +240,7 @@ impl Replica {
     }
 
     /// Agrees to be replaced, unless the request is outdated. `upkeep` then stops the replica.
-    pub(super) fn resign(&self, committed: LogId) -> SpaceReply {
+    pub(super) fn resign_if_blocked_by_own_state(&self, committed: LogId) -> SpaceReply {
         if !self.is_blocked_by_own_state() || self.log.last_log_id() >= Some(committed) {
             return SpaceReply::Declined;
         }

@@ -72,7 +72,7 @@ impl ReplicaRegistry {
         let mut local_replicas = self.read_only_replicas(group);
         // A leader that can still commit serves reads in the usual way, with leases.
         let has_writable_leader =
-            || running.iter().any(|replica| replica.leader_term().is_some()) && !self.is_read_only(group, running);
+            || running.iter().any(|replica| replica.term_if_leader().is_some()) && !self.is_read_only(group, running);
         if local_replicas.is_empty() || has_writable_leader() {
             return None;
         }

@@ -94,7 +94,7 @@ impl DiskDb {
     }
 
     /// Returns the size in bytes of a column family's live records; `None` if it exceeds `limit` or a read fails.
-    pub(crate) fn live_bytes(&self, family_name: &str, limit: u64) -> Option<u64> {
+    pub(crate) fn scan_live_bytes_up_to(&self, family_name: &str, limit: u64) -> Option<u64> {
         let family = self.column_family(family_name).ok()?;
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -152,7 +152,11 @@ impl ReclaimPass<'_> {
         if has_dropped_state && result == ReclaimProgress::Blocked {
             self.db.record_dropped_state();
         }
-        self.db.family_names.iter().map(|family_name| self.rewrite_blobs(family_name)).fold(result, Ord::max)
+        self.db
+            .family_names
+            .iter()
+            .map(|family_name| self.rewrite_blobs_if_worthwhile(family_name))
+            .fold(result, Ord::max)
     }
 
     /// Deletes the table files that hold only purged log entries, which needs no compaction.
@@ -169,7 +173,7 @@ impl ReclaimPass<'_> {
         }
         // A purge is not fsynced. If a crash undid it, the log would have a gap.
         if let Err(error) = self.db.database().flush_wal(true) {
-            self.db.fail_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
+            self.db.mark_failed_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
             return Err(io::Error::other(error));
         }
         let log = self.db.log_family()?;
@@ -220,7 +224,7 @@ impl ReclaimPass<'_> {
             _ => {}
         }
         if family_name == LOG_FAMILY {
-            return self.db.live_bytes(family_name, tables - tables / 4).is_some();
+            return self.db.scan_live_bytes_up_to(family_name, tables - tables / 4).is_some();
         }
         let (entries, deletions) = self.entries_and_deletions(family_name);
         self.urgency.is_worthwhile(deletions, entries.saturating_sub(deletions))
@@ -242,7 +246,7 @@ impl ReclaimPass<'_> {
     }
 
     /// Whether no step of a full compaction writes more than `budget` bytes of tables.
-    fn tables_fit(&self, family_name: &str, budget: u64) -> bool {
+    fn full_compaction_fits(&self, family_name: &str, budget: u64) -> bool {
         let level_0: u64 =
             self.table_files(family_name).filter(|table| table.level == 0).map(|table| table.size as u64).sum();
         if self.table_bytes(family_name).min(level_0 + largest_compaction_bytes(self.db.reserve_bytes)) <= budget {
@@ -255,7 +259,7 @@ impl ReclaimPass<'_> {
         // Deletions are written too until they reach the last level, and take no more space than their tables.
         let share = |table: LiveFile| table.num_deletions.saturating_mul(2 * RECORD_OVERHEAD).min(table.size as u64);
         let remaining = budget.checked_sub(self.table_files(family_name).map(share).sum());
-        !is_pinned && remaining.is_some_and(|remaining| self.db.live_bytes(family_name, remaining).is_some())
+        !is_pinned && remaining.is_some_and(|remaining| self.db.scan_live_bytes_up_to(family_name, remaining).is_some())
     }
 
     /// Flushes a column family if the free space suffices, and returns whether it did.
@@ -279,7 +283,7 @@ impl ReclaimPass<'_> {
     fn compact_if_fits(&self, family_name: &str, bottommost: BottommostLevelCompaction, moved: u64) -> bool {
         // Moved blobs use the budget; the tables may then also use the half of the free space outside the budget.
         if !self.flush_if_fits(family_name)
-            || !self.tables_fit(family_name, self.step_limit_bytes().saturating_sub(moved / 2))
+            || !self.full_compaction_fits(family_name, self.step_limit_bytes().saturating_sub(moved / 2))
         {
             return false;
         }
@@ -301,7 +305,7 @@ impl ReclaimPass<'_> {
     }
 
     /// Moves the live blobs of the oldest files to new ones, if enough of all blobs is garbage.
-    fn rewrite_blobs(&self, family_name: &str) -> ReclaimProgress {
+    fn rewrite_blobs_if_worthwhile(&self, family_name: &str) -> ReclaimProgress {
         let garbage = self.db.int_property(family_name, "rocksdb.live-blob-file-garbage-size");
         if !self.urgency.is_worthwhile(garbage, self.db.int_property(family_name, "rocksdb.live-blob-file-size"))
             || (garbage < MIN_GAIN_BYTES && self.urgency != ReclaimUrgency::Short)

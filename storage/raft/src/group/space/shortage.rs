@@ -39,7 +39,7 @@ impl ShortageTracker {
     }
 
     pub(crate) fn record_leader_contact(&self) {
-        if self.is_unresolved.load(Ordering::Relaxed) && !self.is_active() {
+        if self.is_unresolved.load(Ordering::Relaxed) && !self.has_recent_shortage() {
             self.is_unresolved.store(false, Ordering::Relaxed);
         }
     }
@@ -65,7 +65,7 @@ impl ShortageTracker {
         self.snapshot.lock().filter(|refused| refused.last_at.elapsed() < SHORTAGE_TTL)
     }
 
-    pub(super) fn is_active(&self) -> bool {
+    pub(super) fn has_recent_shortage(&self) -> bool {
         self.has_full_disk() || self.refused_snapshots().is_some()
     }
 
@@ -83,10 +83,10 @@ impl LocalReplicas {
     pub fn space_shortages(&self) -> Vec<SpaceShortage> {
         let mut shortages = Vec::new();
         for replica in self.registry.all_replicas() {
-            if replica.leader_term().is_some() {
+            if replica.term_if_leader().is_some() {
                 replica.shortage.record_leader_contact();
             }
-            if replica.shortage.is_active() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
+            if replica.shortage.has_recent_shortage() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
                 let snapshot = replica.shortage.refused_snapshots().map(|refused| refused.latest);
                 let disk = replica.db.disk();
                 shortages.push(SpaceShortage { group: replica.group, replica: replica.id, disk, snapshot });

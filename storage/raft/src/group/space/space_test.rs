@@ -105,7 +105,7 @@ async fn only_a_voter_that_cannot_catch_up_accepts_a_recovery_floor() {
     assert_eq!(request(1).await, Some(SpaceReply::Declined), "it has space");
     process.replicas.stop_replica(GROUP, ReplicaId(1)).await;
     assert_eq!(request(1).await, Some(SpaceReply::Declined), "it may start again");
-    process.replicas.retire_replica(process.dbs[&1].clone(), GROUP, ReplicaId(1)).await.unwrap();
+    process.replicas.erase_and_retire_replica(process.dbs[&1].clone(), GROUP, ReplicaId(1)).await.unwrap();
     assert_eq!(request(1).await, Some(SpaceReply::Accepted), "its state is gone");
     process.remove_disk(2).await;
     assert_eq!(request(2).await, None, "its disk is down");

@@ -13,7 +13,7 @@ use futures::FutureExt;
 
 use super::*;
 use crate::MaintenanceNode;
-use crate::collect::collect_step;
+use crate::collect::collect_garbage_step_with_hints;
 use crate::fake::{FakeRepairDisk, FakeRepairNode, StoreDirectory, disk_id, one_row_table};
 use crate::hints::GarbageHintSender;
 use crate::scrub::has_stripe_mismatch;
@@ -109,9 +109,9 @@ async fn new_pieces_are_collected_or_checked_for_placement_without_a_scan() {
     let fixture = CheckFixture::new();
     let scheme = ErasureScheme::new(2, 1).unwrap();
     let shard = |number, index| chunk_id(2, number).piece_id(StorageForm::Shards(scheme), index).unwrap();
-    fixture
-        .fake
-        .change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[4, 1, 5], &[]) }));
+    fixture.fake.change_map_and_bump_epoch(|map| {
+        map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[4, 1, 5], &[]) })
+    });
     fixture.fake.cluster.down.lock().insert(disk_id(4));
     fixture.fake.store_piece(5, shard(1, 2), Bytes::new());
     fixture
@@ -193,7 +193,7 @@ async fn a_restart_causes_no_scan_but_pressure_a_request_and_a_new_layout_do() {
             fixture.disk.scan_progress.request_scan();
             wait_until(|| fixture.disk.scan_progress.status(0).requested == ScanRequestState::Done).await;
             assert_eq!((fixture.scanned_count(), fixture.worklist_ids(Worklist::Placement).len()), (299, 0));
-            fixture.fake.change_map(|map| {
+            fixture.fake.change_map_and_bump_epoch(|map| {
                 (map.layout.epoch, map.layout.copies) = (map.epoch, Some(one_row_table(2, &[2, 3], &[])))
             });
             assert!(!fixture.is_settled());
@@ -225,14 +225,14 @@ async fn a_write_under_the_previous_map_is_checked_on_the_new_slot_once_that_is_
     let fixture = CheckFixture::new();
     fixture.run_with_check_task(async {
         wait_until(|| fixture.is_settled()).await;
-        fixture.fake.change_map(|map| map.layout.copies = Some(one_row_table(2, &[1, 2, 4], &[4])));
+        fixture.fake.change_map_and_bump_epoch(|map| map.layout.copies = Some(one_row_table(2, &[1, 2, 4], &[4])));
         let stale = fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await;
         let marker = chunk_id(1, 2);
         // Garbage collection goes on meanwhile.
         fixture.disk.store.update_worklists(Vec::new(), vec![(Worklist::Garbage, fixture.store_unreferenced(marker, &[]).await)]).await.unwrap();
         wait_until(|| !fixture.has_piece(marker)).await;
         assert!(!fixture.is_settled() && fixture.worklist_ids(Worklist::Placement).is_empty());
-        fixture.fake.change_map(|map| map.layout.copies = Some(one_row_table(2, &[1, 2, 4], &[])));
+        fixture.fake.change_map_and_bump_epoch(|map| map.layout.copies = Some(one_row_table(2, &[1, 2, 4], &[])));
         let steady_writes = async {
             for number in 0..u16::MAX {
                 fixture.store_referenced(chunk_id(2, number), &[2, 4]).await;
@@ -282,13 +282,15 @@ async fn hints_go_out_before_and_after_a_collection_and_wait_for_a_disk_that_is_
     let scheme = ErasureScheme::new(2, 1).unwrap();
     let id = chunk_id(1, 1);
     let shard = |index| id.piece_id(StorageForm::Shards(scheme), index).unwrap();
-    fake.change_map(|map| map.layout.retiring.push(ShardTable { scheme, table: one_row_table(1, &[3, 4, 5], &[]) }));
+    fake.change_map_and_bump_epoch(|map| {
+        map.layout.retiring.push(ShardTable { scheme, table: one_row_table(1, &[3, 4, 5], &[]) })
+    });
     fake.cluster.referenced.lock().extend([id.hash, chunk_id(1, 2).hash]);
     fake.cluster.deleted.lock().insert(id.hash);
     fake.cluster.down.lock().insert(disk_id(3));
-    collect_step(&*fake, &hints, GroupId(1), 0, 1000).await.unwrap().unwrap();
+    collect_garbage_step_with_hints(&*fake, &hints, GroupId(1), 0, 1000).await.unwrap().unwrap();
     fake.cluster.down.lock().clear();
-    assert!(tokio::time::timeout(Duration::from_secs(9), hints.retry_pending(&*fake)).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(9), hints.retry_pending_forever(&*fake)).await.is_err());
     let up = [(1, id), (2, id), (4, shard(1)), (5, shard(2))];
     let mut expected: Vec<_> =
         up.iter().flat_map(|(disk, id)| [true, false].map(|at| (disk_id(*disk), *id, at))).collect();
@@ -308,7 +310,9 @@ async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
     let scheme = ErasureScheme::new(2, 1).unwrap();
     let data = Bytes::from(vec![3; 9_000]);
     let id = ChunkId::from_content(GroupId(1), &data);
-    fake.change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[1, 2, 3], &[]) }));
+    fake.change_map_and_bump_epoch(|map| {
+        map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[1, 2, 3], &[]) })
+    });
     let is_mismatch = || has_stripe_mismatch(&*fake, disk_id(3), id, scheme);
     assert!(!is_mismatch().await, "missing shards are no mismatch");
     for ((shard, parts), disk) in scheme.shards().zip(stripe::encode_shards(id, scheme, &[data]).unwrap()).zip(1..) {
@@ -329,7 +333,7 @@ async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
 #[tokio::test(start_paused = true)]
 async fn a_long_scan_outlasts_any_number_of_short_outages() {
     let fixture = CheckFixture::new();
-    fixture.fake.change_map(|map| map.settings.gc_grace_ms = None);
+    fixture.fake.change_map_and_bump_epoch(|map| map.settings.gc_grace_ms = None);
     for step in 0..11 {
         futures::future::join_all(
             (0..256).map(|number| fixture.store_referenced(chunk_id(1, step * 256 + number), &[2, 3])),
@@ -364,7 +368,7 @@ async fn a_long_scan_outlasts_any_number_of_short_outages() {
 #[tokio::test]
 async fn a_marked_piece_costs_no_query_until_its_grace_time_has_passed() {
     let fixture = CheckFixture::new();
-    fixture.fake.change_map(|map| map.settings.gc_grace_ms = None);
+    fixture.fake.change_map_and_bump_epoch(|map| map.settings.gc_grace_ms = None);
     let id = fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await;
     fixture
         .run_with_check_task(wait_until(|| fixture.is_settled() && fixture.worklist_ids(Worklist::New).is_empty()))
@@ -378,7 +382,7 @@ async fn a_marked_piece_costs_no_query_until_its_grace_time_has_passed() {
             wait_until(|| fixture.disk.scan_progress.status(0).condemned_bytes == 10_000 || !fixture.has_piece(id))
                 .await;
             assert_eq!(fixture.fake.cluster.lookup_sizes.lock().len(), 0);
-            fixture.fake.change_map(|map| map.settings.gc_grace_ms = Some(100));
+            fixture.fake.change_map_and_bump_epoch(|map| map.settings.gc_grace_ms = Some(100));
             wait_until(|| !fixture.has_piece(id)).await;
         })
         .await;

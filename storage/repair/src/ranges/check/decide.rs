@@ -4,7 +4,11 @@ use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskEntry, Disk
 
 /// Returns the epoch of the last cluster map that changed the form or the assigned disks of any chunk.
 pub fn last_assignment_epoch(layout: &DataLayout) -> Epoch {
-    layout.current_tables().flat_map(|(_, table)| table.rows()).map(|row| row.epoch).fold(layout.epoch, Epoch::max)
+    layout
+        .tables_for_new_pieces()
+        .flat_map(|(_, table)| table.rows())
+        .map(|row| row.epoch)
+        .fold(layout.epoch, Epoch::max)
 }
 
 /// Where a piece is, relative to its row.

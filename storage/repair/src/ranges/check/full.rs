@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{MIN_STEP_DELAY, PIECES_PER_STEP, POLL_INTERVAL, PieceChecker, RETRY_DELAY, sleep_until_next_poll};
-use crate::pressure::fetch_grace;
+use crate::pressure::refresh_pressure_and_get_grace;
 use crate::sweep::{ScanStepError, record_lost_segments};
 
 const SCAN_STATE_NOTE: &str = "full-scan";
@@ -87,7 +87,7 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
     let disk = checker.disk;
     let lost_tracker = checker.disk.store.lost_segments();
     loop {
-        let pressure_began = update_pressure(checker, &mut saved_state).await;
+        let pressure_began = record_pressure_change(checker, &mut saved_state).await;
         let (map, change) = checker.map_and_change();
         let layout = map.layout.epoch;
         let losses_at_start = lost_tracker.loss_count();
@@ -109,7 +109,7 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
         } else {
             running
         };
-        disk.scan_progress.add_progress(running.checked, 0);
+        disk.scan_progress.add_checked_and_freed(running.checked, 0);
         let started = Instant::now();
         let is_from_start = running.after.is_none();
         if is_from_start {
@@ -155,12 +155,12 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
 }
 
 /// Records a change of space pressure in the note, and returns whether pressure began.
-async fn update_pressure(checker: &PieceChecker<'_>, saved_state: &mut SavedScanState) -> bool {
+async fn record_pressure_change(checker: &PieceChecker<'_>, saved_state: &mut SavedScanState) -> bool {
     let node = &*checker.disk.node;
     let is_active = || node.pressure().lock().active;
     // After a restart, the cached state is a default until the root group has responded.
     if is_active() == saved_state.pressure
-        || (saved_state.pressure && (fetch_grace(node).await.is_err() || is_active()))
+        || (saved_state.pressure && (refresh_pressure_and_get_grace(node).await.is_err() || is_active()))
     {
         return false;
     }
@@ -291,11 +291,11 @@ impl FullScan<'_, '_> {
             // A group that is not in the map cannot be queried, so its pieces are kept.
             if map.metadata_groups().any(|known| known == group) {
                 if !self.unresponsive.contains(&group) {
-                    match checker.check_pieces(group, group_pieces, Vec::new()).await {
+                    match checker.sweep_and_check_placement(group, group_pieces, Vec::new()).await {
                         Ok(step_result) => {
                             self.running.condemned_bytes += step_result.marked_bytes;
                             self.running.checked += group_pieces.len();
-                            disk.scan_progress.add_progress(group_pieces.len(), 0);
+                            disk.scan_progress.add_checked_and_freed(group_pieces.len(), 0);
                             record_lost_segments(disk.id, &mut self.lost_segments, step_result.lost_segments);
                         }
                         Err(ScanStepError::Disk(error)) => return Err(error),

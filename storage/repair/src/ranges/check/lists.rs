@@ -13,7 +13,7 @@ use super::step::is_younger_than;
 use super::{
     CHANGE_WINDOW, MIN_STEP_DELAY, PIECES_PER_STEP, POLL_INTERVAL, PieceChecker, RETRY_DELAY, sleep_until_next_poll,
 };
-use crate::pressure::cached_grace;
+use crate::pressure::cached_gc_grace;
 use crate::sweep::{MAP_PROPAGATION_DELAY, ScanStepError};
 
 /// After a segment file was deleted or truncated, the garbage list is read at intervals that grow from the first to the
@@ -51,7 +51,7 @@ pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
         let pass = if empty_at == Some(additions) {
             Ok(WorklistPassResult::default())
         } else {
-            check_worklist(checker, Worklist::New).await
+            sweep_and_check_worklist(checker, Worklist::New).await
         };
         let mut delay = Duration::ZERO;
         match pass {
@@ -100,7 +100,7 @@ pub async fn run_garbage_checks(checker: &PieceChecker<'_>) {
             let pass = if empty_at == Some(additions) {
                 WorklistPassResult::default()
             } else {
-                check_worklist(checker, Worklist::Garbage).await?
+                sweep_and_check_worklist(checker, Worklist::Garbage).await?
             };
             empty_at = (!pass.had_items).then_some(additions);
             if pass.is_incomplete {
@@ -160,7 +160,7 @@ fn awaits_grace((_, info, damage): &StoredPiece, grace_ms: u64) -> bool {
 }
 
 /// Checks the pieces on `list` once. Those of a group that does not respond stay on it.
-async fn check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<WorklistPassResult, DiskError> {
+async fn sweep_and_check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<WorklistPassResult, DiskError> {
     let disk = checker.disk;
     let mut pass = WorklistPassResult::default();
     let mut after = None;
@@ -180,7 +180,7 @@ async fn check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<Wo
                     PlacementClass::Assigned { is_filling: true, .. }
                 )
         };
-        let grace_ms = cached_grace(&*disk.node).chunk_grace_ms();
+        let grace_ms = cached_gc_grace(&*disk.node).chunk_grace_ms();
         let must_wait = |piece: &StoredPiece| match list {
             Worklist::New => is_younger_than(piece, delay) || awaits_fill(piece),
             Worklist::Garbage | Worklist::Placement => awaits_grace(piece, grace_ms),
@@ -198,7 +198,7 @@ async fn check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<Wo
             let (items, due): (Vec<_>, Vec<_>) = due.into_iter().unzip();
             let mut done: HashSet<ChunkId> = HashSet::new();
             if !due.is_empty() && !unresponsive.contains(&group) {
-                match checker.check_pieces(group, &due, items).await {
+                match checker.sweep_and_check_placement(group, &due, items).await {
                     Ok(step_result) => {
                         done.extend(due.iter().map(|(id, ..)| *id).filter(|id| !step_result.unchecked.contains(id)));
                         pass.marked_bytes += step_result.marked_bytes;

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use self::decide::last_assignment_epoch;
 use super::RangeDisk;
-use crate::pressure::cached_grace;
+use crate::pressure::cached_gc_grace;
 use crate::sweep::MAP_PROPAGATION_DELAY;
 
 /// Number of pieces in one step.
@@ -63,7 +63,7 @@ impl CheckProgress {
 
 /// When this task first saw the current cluster map and its assignments.
 #[derive(Clone, Copy)]
-struct MapChange {
+struct ObservedMapChange {
     map_epoch: Epoch,
     map_seen_at: Instant,
     /// See [`last_assignment_epoch`].
@@ -73,7 +73,7 @@ struct MapChange {
     propagated_at: Instant,
 }
 
-impl MapChange {
+impl ObservedMapChange {
     fn new(map: &ClusterMap) -> Self {
         let now = Instant::now();
         // Nothing was written under an earlier map than the first.
@@ -91,20 +91,20 @@ impl MapChange {
 /// The state that the loops share.
 struct PieceChecker<'a> {
     disk: &'a RangeDisk,
-    last_change: Mutex<MapChange>,
+    last_change: Mutex<ObservedMapChange>,
     /// Held during a step, because `mark_and_sweep` is safe only if a disk runs one step at a time.
     step_lock: tokio::sync::Mutex<()>,
 }
 
 impl PieceChecker<'_> {
     /// Returns the current cluster map, and when it changed.
-    fn map_and_change(&self) -> (Arc<ClusterMap>, MapChange) {
+    fn map_and_change(&self) -> (Arc<ClusterMap>, ObservedMapChange) {
         let map = self.disk.node.client().map();
         let mut change = self.last_change.lock();
         if change.map_epoch != map.epoch {
-            let latest = MapChange::new(&map);
+            let latest = ObservedMapChange::new(&map);
             *change = match latest.assignment_epoch == change.assignment_epoch {
-                true => MapChange { map_epoch: latest.map_epoch, map_seen_at: latest.map_seen_at, ..*change },
+                true => ObservedMapChange { map_epoch: latest.map_epoch, map_seen_at: latest.map_seen_at, ..*change },
                 false => latest,
             };
         }
@@ -114,11 +114,11 @@ impl PieceChecker<'_> {
     }
 
     fn scan_interval(&self) -> Duration {
-        cached_grace(&*self.disk.node).scan_interval()
+        cached_gc_grace(&*self.disk.node).scan_interval()
     }
 
     /// Returns how old a new piece must be before it is checked.
-    fn new_piece_delay(&self, change: &MapChange) -> Duration {
+    fn new_piece_delay(&self, change: &ObservedMapChange) -> Duration {
         let delay =
             if change.map_seen_at.elapsed() < CHANGE_WINDOW { NEW_PIECE_DELAY_AFTER_CHANGE } else { NEW_PIECE_DELAY };
         delay.min(self.scan_interval())
@@ -141,7 +141,7 @@ async fn sleep_until_next_poll() {
 
 /// Checks the disk's pieces until cancelled.
 pub async fn run_checks(disk: &RangeDisk) {
-    let change = Mutex::new(MapChange::new(&disk.node.client().map()));
+    let change = Mutex::new(ObservedMapChange::new(&disk.node.client().map()));
     let checker = PieceChecker { disk, last_change: change, step_lock: tokio::sync::Mutex::default() };
     let saved_state = loop {
         match checker

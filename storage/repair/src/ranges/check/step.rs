@@ -35,7 +35,7 @@ pub fn is_younger_than(piece: &StoredPiece, delay: Duration) -> bool {
 impl PieceChecker<'_> {
     /// Checks `pieces`, whose chunks belong to `group`. `items` are their entries on the list from which they came, or
     /// empty in a full scan. The caller must hold `step_lock`, and have read the pieces while holding it.
-    pub(super) async fn check_pieces(
+    pub(super) async fn sweep_and_check_placement(
         &self,
         group: GroupId,
         pieces: &[StoredPiece],

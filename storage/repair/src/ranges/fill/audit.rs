@@ -58,7 +58,7 @@ impl<'a> ReferenceAudit<'a> {
         let Some(mut candidates) = self.next_page().await? else { return Ok(None) };
         let is_unreadable = |_: &ChunkId, located: &LocatedPieces| located.readable_forms().is_empty();
         self.locate_and_retain(&mut candidates, SearchScope::Rows, is_unreadable).await;
-        self.omit_awaited(&mut candidates, may_return).await?;
+        self.omit_chunks_awaiting_restore(&mut candidates, may_return).await?;
         // A conversion can hide a chunk from one lookup, and a stand-in disk from those in its rows.
         self.locate_and_retain(&mut candidates, SearchScope::Everywhere, is_unreadable).await;
         self.omit_unneeded(candidates).await.map(Some)
@@ -71,7 +71,7 @@ impl<'a> ReferenceAudit<'a> {
             !has_all_pieces(self.map, chunk, located)
         })
         .await;
-        self.omit_awaited(&mut candidates, |_| false).await?;
+        self.omit_chunks_awaiting_restore(&mut candidates, |_| false).await?;
         self.omit_unneeded(candidates).await.map(Some)
     }
 
@@ -106,7 +106,7 @@ impl<'a> ReferenceAudit<'a> {
         candidates.retain(|_| results.next().is_none_or(|(chunk, located)| should_keep(chunk, located)));
     }
 
-    async fn omit_awaited(
+    async fn omit_chunks_awaiting_restore(
         &self,
         candidates: &mut Vec<(usize, ReferenceHash)>,
         keep_if_unknown: impl Fn(usize) -> bool,

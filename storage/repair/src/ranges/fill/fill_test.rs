@@ -66,7 +66,7 @@ async fn copies_are_listed_once_in_pages_and_pulled() {
     assert!(!fixture.is_settled());
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
     assert!(ids.iter().all(|id| fixture.has_piece(*id)) && fixture.is_settled());
-    assert_eq!((fixture.progress.filled_rows().len(), fixture.progress.remaining_pieces()), (256, 0));
+    assert_eq!((fixture.progress.finished_rows_still_filling().len(), fixture.progress.remaining_pieces()), (256, 0));
     assert_eq!(fixture.sum_over_disks(|disk| &disk.listed_pieces), ids.len());
 }
 
@@ -75,14 +75,17 @@ async fn an_empty_cluster_is_filled_in_a_few_calls_and_progress_outlasts_other_r
     let fixture = FillFixture::new(placement_row(&[1, 2, 3], &[1], &[]), None);
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
     assert_eq!(fixture.sum_over_disks(|disk| &disk.listings), 4);
-    fixture.node.change_map(|map| {
+    fixture.node.change_map_and_bump_epoch(|map| {
         let rows = std::sync::Arc::make_mut(map.layout.copies.as_mut().unwrap()).rows_mut();
         rows[7].epoch = Epoch(9);
         rows[8].slots[0].filling = false;
     });
     assert!(!fixture.is_settled());
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
-    assert_eq!((fixture.sum_over_disks(|disk| &disk.listings), fixture.progress.filled_rows().len()), (6, 255));
+    assert_eq!(
+        (fixture.sum_over_disks(|disk| &disk.listings), fixture.progress.finished_rows_still_filling().len()),
+        (6, 255)
+    );
 }
 
 #[tokio::test]
@@ -109,9 +112,11 @@ async fn a_pass_stops_being_urgent_once_another_slot_is_complete() {
     let id = fixture.store_copies(0, 8, &[2]);
     let filler = fixture.filler();
     let map = fixture.node.client().map();
-    assert_eq!(filler.puller(&map).fetch_priority(id), IoPriority::Urgent);
-    fixture.node.change_map(|map| map.layout.copies = Some(crate::fake::one_row_table(1, &[1, 2, 3], &[1])));
-    assert_eq!(filler.puller(&map).fetch_priority(id), IoPriority::Repair);
+    assert_eq!(filler.puller(&map).priority_for_fetching(id), IoPriority::Urgent);
+    fixture
+        .node
+        .change_map_and_bump_epoch(|map| map.layout.copies = Some(crate::fake::one_row_table(1, &[1, 2, 3], &[1])));
+    assert_eq!(filler.puller(&map).priority_for_fetching(id), IoPriority::Repair);
 }
 
 #[tokio::test]
@@ -137,8 +142,8 @@ async fn without_a_credible_source_a_row_waits_for_every_holder_that_is_not_out(
     let id = fixture.store_copies(0, 8, &[3, 4]);
     fixture.node.cluster.down.lock().insert(disk_id(3));
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Stuck);
-    assert!(fixture.has_piece(id) && fixture.progress.filled_rows().is_empty());
-    fixture.node.change_map(|map| map.disks[2].state = DiskState::Out);
+    assert!(fixture.has_piece(id) && fixture.progress.finished_rows_still_filling().is_empty());
+    fixture.node.change_map_and_bump_epoch(|map| map.disks[2].state = DiskState::Out);
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
 }
 
@@ -153,7 +158,7 @@ async fn a_new_chunk_store_lists_all_holders_of_all_its_rows() {
     fixture.progress.has_filled_note.store(false, Ordering::Release);
     assert!(!fixture.is_settled());
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
-    assert!(ids.iter().all(|id| fixture.has_piece(*id)) && fixture.progress.filled_rows().is_empty());
+    assert!(ids.iter().all(|id| fixture.has_piece(*id)) && fixture.progress.finished_rows_still_filling().is_empty());
 }
 
 #[tokio::test]
@@ -207,7 +212,7 @@ async fn a_row_waits_for_absent_disks_only_if_no_other_disk_has_its_data() {
         let fixture = FillFixture::new(row.clone(), None);
         fixture.store_copies(0, 8, holders);
         fixture.node.cluster.down.lock().insert(disk_id(4));
-        fixture.node.change_map(|map| map.disks[3].state = state);
+        fixture.node.change_map_and_bump_epoch(|map| map.disks[3].state = state);
         assert_eq!(fixture.run_fill().await, expected, "{state:?}");
         assert_eq!(fixture.progress.stranded_row_count(), u64::from(expected == FillPassOutcome::Stuck));
     }
@@ -242,7 +247,7 @@ async fn a_restore_exempts_only_the_chunks_that_it_is_known_to_await_from_the_au
         *cluster.restore.lock() = Some(cairn_storage_api::meta::backup::UnfinishedRestore { backup: "b".to_owned() });
         *cluster.awaited.lock() = is_awaited.map(|is_awaited| Vec::from_iter(is_awaited.then_some(chunk.hash)));
         cluster.down.lock().insert(disk_id(4));
-        fixture.node.change_map(|map| map.disks[3].state = state);
+        fixture.node.change_map_and_bump_epoch(|map| map.disks[3].state = state);
         assert_eq!(fixture.run_fill().await, expected, "{is_awaited:?} {state:?}");
         assert_eq!(cluster.queued_as_damaged.lock().len(), queued, "{is_awaited:?} {state:?}");
     }
@@ -270,7 +275,7 @@ async fn a_row_whose_disks_have_returned_with_their_shards_does_not_wait_for_a_d
     );
     let (chunk, _) = fixture.node.store_stripe(0, scheme, &[5, 2, 3, 4]);
     fixture.node.cluster.down.lock().insert(disk_id(5));
-    fixture.node.change_map(|map| map.disks[4].state = DiskState::Out);
+    fixture.node.change_map_and_bump_epoch(|map| map.disks[4].state = DiskState::Out);
     assert_eq!(fixture.run_fill().await, FillPassOutcome::Finished);
     assert!(fixture.has_piece(chunk.piece_id(StorageForm::Shards(scheme), 0).unwrap()));
 }

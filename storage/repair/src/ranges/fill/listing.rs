@@ -22,7 +22,7 @@ impl SpanListing {
     }
 
     /// Returns the first row that has not been listed to its end.
-    pub fn next_row(&self) -> Option<usize> {
+    pub fn first_unfinished_row(&self) -> Option<usize> {
         self.spans.front().map(|(row, _)| *row)
     }
 

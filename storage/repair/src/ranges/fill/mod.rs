@@ -64,7 +64,7 @@ pub struct FillProgress {
 
 impl FillProgress {
     /// Returns the finished rows whose slots the cluster map still marks as filling.
-    pub fn filled_rows(&self) -> Vec<RowVersion> {
+    pub fn finished_rows_still_filling(&self) -> Vec<RowVersion> {
         self.finished_rows.lock().iter().filter(|(_, is_filling)| **is_filling).map(|(version, _)| *version).collect()
     }
 
@@ -129,7 +129,7 @@ struct OwnSlot<'a> {
 }
 
 fn own_slots(map: &ClusterMap, disk: DiskId) -> impl Iterator<Item = OwnSlot<'_>> {
-    map.layout.current_tables().flat_map(move |(form, table)| {
+    map.layout.tables_for_new_pieces().flat_map(move |(form, table)| {
         let rows = table.rows().len() as u32;
         table.rows().iter().zip(0..).filter_map(move |(row, number)| {
             let position = row.slot_of(disk)?;
@@ -223,12 +223,12 @@ struct RowFiller<'a> {
 
 impl<'a> RowFiller<'a> {
     fn new(node: &'a dyn MaintenanceNode, disk: DiskId, progress: &'a FillProgress) -> Self {
-        Self { node, disk, progress, budget: node.pace().task_budget(), listed_sources: Mutex::default() }
+        Self { node, disk, progress, budget: node.pace().new_task_budget(), listed_sources: Mutex::default() }
     }
 
     /// Works on the weakest unfinished rows that can make progress.
     async fn fill_weakest_rows(&self, map: &ClusterMap) -> FillPassOutcome {
-        let pending = self.pending_slots(map);
+        let pending = self.prune_and_list_pending_slots(map);
         self.progress.remaining_pieces.store(0, Ordering::Relaxed);
         let is_up = |disk| self.node.client().is_up(disk);
         let spare = |slot: &OwnSlot| count_spare_pieces(slot.version.form, slot.row, is_up);
@@ -237,7 +237,7 @@ impl<'a> RowFiller<'a> {
             let mut unproven: BTreeMap<StorageForm, Vec<RowToAudit>> = BTreeMap::new();
             let mut has_advanced = false;
             for slot in equally_weak {
-                match self.advance_row(map, slot, |_| ()) {
+                match self.update_sources_and_plan_step(map, slot, |_| ()) {
                     RowFillStep::Done => has_advanced = true,
                     RowFillStep::List(source) => {
                         by_source.entry((source.disk, slot.version.form)).or_default().push((*slot, source));
@@ -268,7 +268,7 @@ impl<'a> RowFiller<'a> {
     }
 
     /// Forgets the rows that have changed, and returns the unfinished ones, weakest first.
-    fn pending_slots<'m>(&self, map: &'m ClusterMap) -> Vec<OwnSlot<'m>> {
+    fn prune_and_list_pending_slots<'m>(&self, map: &'m ClusterMap) -> Vec<OwnSlot<'m>> {
         let is_refilling = self.progress.is_refilling();
         let pending = own_slots(map, self.disk).filter(|slot| slot.is_filling || is_refilling);
         let mut pending: Vec<OwnSlot> = pending.filter(|_| accepts_pieces(map, self.disk)).collect();
@@ -292,7 +292,12 @@ impl<'a> RowFiller<'a> {
     }
 
     /// Applies `change` to a row's set of listed sources, and returns the row's next step.
-    fn advance_row(&self, map: &ClusterMap, slot: &OwnSlot, change: impl FnOnce(&mut ListedSources)) -> RowFillStep {
+    fn update_sources_and_plan_step(
+        &self,
+        map: &ClusterMap,
+        slot: &OwnSlot,
+        change: impl FnOnce(&mut ListedSources),
+    ) -> RowFillStep {
         let mut rows = self.listed_sources.lock();
         let listed = rows.entry(slot.version).or_default();
         change(listed);
@@ -338,7 +343,7 @@ impl<'a> RowFiller<'a> {
                     self.progress.stranded_rows.lock().insert(rows[index].slot.version);
                 }
                 let lost = BTreeMap::from([(group, lost.into_iter().map(|(_, hash)| hash).collect())]);
-                self.puller(map).queue_repairs(lost).await?;
+                self.puller(map).queue_repairs_if_needed(lost).await?;
                 if self.is_map_outdated(map) {
                     return Ok(false);
                 }
@@ -380,7 +385,7 @@ impl<'a> RowFiller<'a> {
             let unfinished = rows.get(finished_count..).unwrap_or_default();
             tracing::warn!(disk = %self.disk, %source, rows = unfinished.len(), %error, "rows cannot be filled yet; will retry");
             for (slot, _) in unfinished {
-                self.advance_row(map, slot, ListedSources::record_failure);
+                self.update_sources_and_plan_step(map, slot, ListedSources::record_failure);
             }
         }
         finished_count > 0
@@ -417,10 +422,10 @@ impl<'a> RowFiller<'a> {
                 .into_iter()
                 .filter_map(|(index, piece)| Some((piece.id.piece_id(form, rows.get(index)?.0.position)?, piece)));
             puller.pull_missing(source, form, needed_pieces.collect()).await?;
-            let end = listing.next_row().unwrap_or(rows.len());
+            let end = listing.first_unfinished_row().unwrap_or(rows.len());
             for (index, (slot, source)) in rows.iter().enumerate().take(end).skip(*finished_count) {
                 let is_credible = !is_refilling && non_empty_rows.contains(&index);
-                self.advance_row(map, slot, |listed| listed.record_listing(*source, is_credible));
+                self.update_sources_and_plan_step(map, slot, |listed| listed.record_listing(*source, is_credible));
             }
             *finished_count = end;
         }

@@ -13,7 +13,9 @@ use cairn_storage_api::status::PieceStat;
 use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::shard::is_piece_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, StorageForm};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces, read_chunk, read_piece, run_blocking};
+use cairn_storage_erasure::locate::{
+    LocatedPieces, SearchScope, locate_pieces, read_verified_chunk, read_verified_piece, run_blocking,
+};
 use cairn_storage_erasure::stripe;
 use futures::{StreamExt, TryStreamExt};
 
@@ -80,14 +82,14 @@ impl PiecePuller<'_> {
 
     /// Fetches and stores `copies`. Returns those that `source` could not serve.
     async fn pull_copies(&self, source: DiskId, copies: Vec<PieceStat>) -> Result<Vec<ChunkId>, FillError> {
-        let copies = self.without_garbage(copies, |copy| copy.is_marked.then_some(copy.id)).await?;
+        let copies = self.query_and_drop_unreferenced(copies, |copy| copy.is_marked.then_some(copy.id)).await?;
         let mut transfers = Vec::new();
         for batch in split_into_batches(&copies) {
             let len: u32 = batch.iter().map(|copy| copy.len).sum();
             transfers.push(async move {
                 self.require_space(len)?;
                 let _reservation = self.admit_transfer(len, len.max(MIN_BATCH_MEMORY)).await;
-                let priority = batch.iter().map(|copy| self.fetch_priority(copy.id)).max();
+                let priority = batch.iter().map(|copy| self.priority_for_fetching(copy.id)).max();
                 IoPriority::scope_optional(priority, self.copy_batch(source, batch)).await
             });
         }
@@ -139,19 +141,19 @@ impl PiecePuller<'_> {
         let located = locate_pieces(self.node.client(), self.map, &chunks, SearchScope::Rows).await;
         let pieces = ids.into_iter().zip(located).filter(|(id, located)| !is_converted(*id, located)).collect();
         let maybe_garbage = |(id, located): &(ChunkId, LocatedPieces)| may_be_garbage(*id, located).then_some(*id);
-        let pieces = self.without_garbage(pieces, maybe_garbage).await?;
+        let pieces = self.query_and_drop_unreferenced(pieces, maybe_garbage).await?;
         let mut transfers = Vec::new();
         for (index, (id, mut located)) in pieces.into_iter().enumerate() {
             // The first pieces are read, so rotating them spreads the reads over all holders.
             let first = index.checked_rem(located.pieces.len()).unwrap_or(0);
             located.pieces.rotate_left(first);
             transfers.push(async move {
-                let is_stored = self.fetch_priority(id).scope(Box::pin(self.pull_piece(id, &located))).await?;
+                let is_stored = self.priority_for_fetching(id).scope(Box::pin(self.pull_piece(id, &located))).await?;
                 Ok::<_, FillError>((!is_stored).then_some(id))
             });
         }
         let lost: Vec<_> = futures::stream::iter(transfers).buffer_unordered(CONCURRENT_PIECES).try_collect().await?;
-        self.queue_repairs(hashes_by_group(lost.into_iter().flatten())).await
+        self.queue_repairs_if_needed(hashes_by_group(lost.into_iter().flatten())).await
     }
 
     /// Obtains and stores one piece. Returns false if the piece cannot be obtained.
@@ -163,7 +165,7 @@ impl PiecePuller<'_> {
             }
             self.require_space(piece.len)?;
             let _reservation = self.admit_transfer(piece.len, piece.len).await;
-            if let Ok(data) = read_piece(client, *disk, piece).await {
+            if let Ok(data) = read_verified_piece(client, *disk, piece).await {
                 return self.store_pieces(vec![(id, data)]).await.map(|()| true);
             }
         }
@@ -177,7 +179,7 @@ impl PiecePuller<'_> {
         self.require_space(piece_len)?;
         // Besides the shards that are read, decoding and encoding each create up to `parity` shards.
         let mut reservation = self.admit_transfer(len, piece_len.saturating_mul((data + 2 * parity) as u32)).await;
-        let chunk = match read_chunk(client, id.chunk_id(), located).await {
+        let chunk = match read_verified_chunk(client, id.chunk_id(), located).await {
             Ok(chunk) => chunk,
             Err(DiskError::Busy) => return Err(FillError::SourcesBusy),
             Err(_) => return Ok(false),
@@ -195,7 +197,7 @@ impl PiecePuller<'_> {
     }
 
     /// Returns the priority of fetching `id`, by the other holders of its row that are up and complete now.
-    pub fn fetch_priority(&self, id: ChunkId) -> IoPriority {
+    pub fn priority_for_fetching(&self, id: ChunkId) -> IoPriority {
         // A pass keeps its map while other disks finish filling.
         let map = self.node.client().map();
         let Some(table) = map.layout.table(id.form()) else { return IoPriority::Repair };
@@ -234,7 +236,7 @@ impl PiecePuller<'_> {
 
     /// Removes each item for which `maybe_garbage` returns a piece, unless a manifest references that piece's chunk. Storing
     /// garbage would delay its deletion.
-    async fn without_garbage<T>(
+    async fn query_and_drop_unreferenced<T>(
         &self,
         mut items: Vec<T>,
         maybe_garbage: impl Fn(&T) -> Option<ChunkId>,
@@ -266,7 +268,7 @@ impl PiecePuller<'_> {
     }
 
     /// Queues the chunks that an object or upload needs, so that status stays degraded until they are repaired.
-    pub async fn queue_repairs(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
+    pub async fn queue_repairs_if_needed(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
         let client = self.node.client();
         for (group, hashes) in lost {
             let to_fill_error = |error| FillError::Group(group, error);

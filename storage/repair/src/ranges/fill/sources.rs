@@ -95,7 +95,7 @@ impl ListedSources {
         if is_proven && !is_refill {
             return RowFillStep::Done;
         }
-        let holders = row.holders().enumerate().map(|(index, (disk, position))| {
+        let holders = row.assigned_and_leaving_disks().enumerate().map(|(index, (disk, position))| {
             let is_complete = row.slots.get(index).is_some_and(|slot| !slot.filling);
             FillSource { disk, position: position % positions, is_complete }
         });

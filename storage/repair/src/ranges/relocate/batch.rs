@@ -94,7 +94,7 @@ impl RelocationBatch<'_> {
                 }
             }
         }
-        let confirmed = self.confirm_targets(complete).await;
+        let confirmed = self.touch_and_verify_targets(complete).await;
         let decodable = self.retain_decodable(confirmed).await;
         let released = self.release_old_pieces(&decodable).await;
         let mut moved = 0;
@@ -141,7 +141,7 @@ impl RelocationBatch<'_> {
         let indexes = if self.options.is_retiring {
             (0..pieces.len()).collect()
         } else {
-            self.find_referenced(pieces, outcomes).await
+            self.find_referenced_and_mark_rest(pieces, outcomes).await
         };
         let chunks: Vec<ChunkId> = indexes.iter().map(|batch_index| pieces[*batch_index].id.chunk_id()).collect();
         let located = locate_pieces(node.client(), self.map, &chunks, SearchScope::Rows).await;
@@ -177,7 +177,11 @@ impl RelocationBatch<'_> {
 
     /// Returns the positions of the referenced pieces, and marks the unreferenced ones as garbage. Confirming those
     /// would touch them, and so delay their deletion.
-    async fn find_referenced(&self, pieces: &[PieceStat], outcomes: &mut [RelocationOutcome]) -> Vec<usize> {
+    async fn find_referenced_and_mark_rest(
+        &self,
+        pieces: &[PieceStat],
+        outcomes: &mut [RelocationOutcome],
+    ) -> Vec<usize> {
         let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
         for (batch_index, piece) in pieces.iter().enumerate() {
             by_group.entry(piece.id.chunk_id().group).or_default().push(batch_index);
@@ -276,7 +280,7 @@ impl RelocationBatch<'_> {
     }
 
     /// Touches and verifies the pieces that each job's chunk should have. Returns the jobs for which all are confirmed.
-    async fn confirm_targets(&self, mut jobs: Vec<RelocationJob>) -> Vec<RelocationJob> {
+    async fn touch_and_verify_targets(&self, mut jobs: Vec<RelocationJob>) -> Vec<RelocationJob> {
         let targets: Vec<PieceLocation> = jobs.iter().flat_map(|job| job.plan.target.iter().copied()).collect();
         let requests = targets.iter().map(|(disk, id)| (*disk, *id, (*id, self.map.layout.assignment_epoch(id))));
         let call = |disk: Arc<dyn RepairService>, pieces: Vec<_>| async move {
@@ -286,7 +290,7 @@ impl RelocationBatch<'_> {
             }
             Ok(confirmed)
         };
-        let confirmed = self.call_disks(requests.collect(), call).await;
+        let confirmed = self.pieces_confirmed_by_disk_calls(requests.collect(), call).await;
         let failed: Vec<PieceLocation> = targets.into_iter().filter(|target| !confirmed.contains(target)).collect();
         for (disk, id) in failed.into_iter().take(MAX_DIAGNOSED_PIECES) {
             // A disk keeps listing a piece that gives read errors, so only the repair queue replaces it.
@@ -329,11 +333,11 @@ impl RelocationBatch<'_> {
             requests.push((disk, id, PieceRelease { id, epoch: self.map.layout.assignment_epoch(&id), touched_ms }));
         }
         let call = |disk: Arc<dyn RepairService>, pieces| async move { disk.ranges()?.release(pieces).await };
-        self.call_disks(requests, call).await
+        self.pieces_confirmed_by_disk_calls(requests, call).await
     }
 
     /// Sends each disk its requests, and returns the pieces for which the result is true.
-    async fn call_disks<T: Copy, F: Future<Output = Result<Vec<bool>, DiskError>>>(
+    async fn pieces_confirmed_by_disk_calls<T: Copy, F: Future<Output = Result<Vec<bool>, DiskError>>>(
         &self,
         requests: Vec<(DiskId, ChunkId, T)>,
         call: impl Fn(Arc<dyn RepairService>, Vec<T>) -> F,
@@ -372,8 +376,9 @@ impl RelocationBatch<'_> {
         logged: &mut HashSet<ChunkId>,
     ) -> RelocationOutcome {
         let chunk = id.chunk_id();
-        let has_unreachable =
-            |table: &PlacementTable| table.row_of(&id).holders().any(|(disk, _)| located.unreachable.contains(&disk));
+        let has_unreachable = |table: &PlacementTable| {
+            table.row_of(&id).assigned_and_leaving_disks().any(|(disk, _)| located.unreachable.contains(&disk))
+        };
         if self.map.layout.table(id.form()).is_some_and(has_unreachable) {
             return RelocationOutcome::Blocked;
         }

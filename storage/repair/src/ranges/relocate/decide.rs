@@ -55,7 +55,7 @@ impl RelocationPlanner<'_> {
         let form = layout.form_for(self.chunk_len);
         let target = self.assigned_locations(form);
         if layout.belongs_on(&id, self.piece.len, self.disk) {
-            return self.plan_restore(target);
+            return self.plan_storing_missing_pieces(target);
         }
         if let Some(shard) = id.shard().filter(|_| id.form() == form) {
             let slot = target.get(shard.index()).filter(|slot| self.is_slot_ready(slot));
@@ -72,7 +72,7 @@ impl RelocationPlanner<'_> {
         if !copies.contains(&(self.disk, id)) && self.can_complete(StorageForm::Copies, &copies) {
             return self.plan_replacement(copies, |old| old == id);
         }
-        RelocationPlan { must_wait: true, ..self.plan_restore(copies) }
+        RelocationPlan { must_wait: true, ..self.plan_storing_missing_pieces(copies) }
     }
 
     /// Whether another disk is expected to carry out `plan`, or to store its missing pieces.
@@ -81,7 +81,8 @@ impl RelocationPlanner<'_> {
         if plan.to_release.is_empty() {
             return false;
         }
-        let is_in_row = |table: &PlacementTable| table.row_of(&id).holders().any(|(disk, _)| disk == self.disk);
+        let is_in_row =
+            |table: &PlacementTable| table.row_of(&id).assigned_and_leaving_disks().any(|(disk, _)| disk == self.disk);
         let peers = plan.to_release.iter().filter(|(_, old)| old.id.form() == id.form());
         let mut peers: Vec<DiskId> = peers.map(|(disk, _)| *disk).collect();
         if self.map.layout.table(id.form()).is_some_and(is_in_row) {
@@ -96,7 +97,7 @@ impl RelocationPlanner<'_> {
         // No row names this disk, so the other holders cannot find this copy. If rendezvous hashing placed it, that
         // also tells where the others are.
         let mut former_holders = placement::rendezvous_ranking(&id, self.map);
-        former_holders.truncate(self.map.copy_count());
+        former_holders.truncate(self.map.achievable_copy_count());
         former_holders.retain(|disk| (self.is_up)(*disk));
         peers.len() > 1 || former_holders.iter().skip(1).any(|disk| *disk == self.disk)
     }
@@ -142,7 +143,7 @@ impl RelocationPlanner<'_> {
 
     /// Stores the missing pieces that can be stored. A slot whose disk accepts no chunks is not waited for: it is
     /// filled when it gets a disk that does.
-    fn plan_restore(&self, mut slots: Vec<PieceLocation>) -> RelocationPlan {
+    fn plan_storing_missing_pieces(&self, mut slots: Vec<PieceLocation>) -> RelocationPlan {
         slots.retain(|slot| self.accepts_chunks(slot.0) && self.lacks_piece(slot));
         let (missing, not_ready): (Vec<_>, Vec<_>) = slots.into_iter().partition(|slot| self.is_slot_ready(slot));
         RelocationPlan { missing, must_wait: !not_ready.is_empty(), ..RelocationPlan::default() }
@@ -172,7 +173,7 @@ fn blocked_plan() -> RelocationPlan {
 pub fn conversion_frees_space(map: &ClusterMap, piece: &PieceStat, chunk_len: u32) -> bool {
     let [(old_width, old_data), (new_width, new_data)] =
         [piece.id.form(), map.layout.form_for(chunk_len)].map(|form| match form {
-            StorageForm::Copies => (map.copy_count(), 1),
+            StorageForm::Copies => (map.achievable_copy_count(), 1),
             StorageForm::Shards(scheme) => (scheme.width(), scheme.data_shards()),
         });
     new_width * old_data < old_width * new_data
@@ -197,7 +198,7 @@ pub fn is_form_unambiguous(layout: &DataLayout, piece: &PieceStat) -> bool {
 
 /// Returns the rows of the current tables that `disk` is leaving.
 pub fn leaving_rows(layout: &DataLayout, disk: DiskId) -> impl Iterator<Item = (RowVersion, &PlacementRow)> {
-    layout.current_tables().flat_map(move |(form, table)| {
+    layout.tables_for_new_pieces().flat_map(move |(form, table)| {
         let rows = table.rows().len() as u32;
         let leaving =
             table.rows().iter().zip(0..).filter(move |(row, _)| row.leaving.iter().any(|leaver| leaver.disk == disk));
@@ -215,7 +216,7 @@ pub fn is_replaced(form: StorageForm, row: &PlacementRow, disk: DiskId) -> bool 
 }
 
 /// Returns the number of rows in `tables` that name `disk`.
-pub fn rows_naming<'a>(tables: impl Iterator<Item = (StorageForm, &'a PlacementTable)>, disk: DiskId) -> usize {
+pub fn count_rows_naming<'a>(tables: impl Iterator<Item = (StorageForm, &'a PlacementTable)>, disk: DiskId) -> usize {
     let rows = tables.flat_map(|(_, table)| table.rows());
-    rows.filter(|row| row.holders().any(|(holder, _)| holder == disk)).count()
+    rows.filter(|row| row.assigned_and_leaving_disks().any(|(holder, _)| holder == disk)).count()
 }

@@ -120,7 +120,7 @@ impl MaintenanceNode for RelocationFixture {
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        self.client.repair_disk(id).filter(|_| self.client.is_up(id))
+        self.client.repair_service(id).filter(|_| self.client.is_up(id))
     }
 
     fn has_room(&self, id: DiskId, _: u32) -> bool {

@@ -46,7 +46,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::batch::RelocationOptions;
-use self::decide::{is_replaced, leaving_rows, rows_naming};
+use self::decide::{count_rows_naming, is_replaced, leaving_rows};
 use self::pass::{PassSchedule, PassTally, RelocationSource, RelocationWorker, RemainingPieces};
 use super::RangeDisk;
 
@@ -107,7 +107,7 @@ impl RelocationProgress {
         state.emptied_at_signal == Some(signal_count)
             && state.unretired_schemes(map).is_empty()
             && leaving_rows(&map.layout, disk).all(|(version, _)| state.released_rows.contains(&version))
-            && !(is_draining && rows_naming(map.layout.current_tables(), disk) > 0)
+            && !(is_draining && count_rows_naming(map.layout.tables_for_new_pieces(), disk) > 0)
     }
 }
 
@@ -157,26 +157,26 @@ async fn hand_over_leaving_rows(worker: &RelocationWorker<'_>) {
             let released = &state.lock().released_rows & &current;
             rows.retain(|(version, row)| !released.contains(version) && is_replaced(version.form, row, disk.id));
             state.lock().released_rows = released;
-            let tally = release_rows(worker, &map, &rows).await;
+            let tally = hand_over_and_release_rows(worker, &map, &rows).await;
             schedule.record_pass(change_count, tally, started, Instant::now());
-            finished_epoch = (tally.unfinished() == 0).then_some(map.epoch);
+            finished_epoch = (tally.unfinished_count() == 0).then_some(map.epoch);
         }
         sleep_until_next_poll().await;
     }
 }
 
-async fn release_rows(
+async fn hand_over_and_release_rows(
     worker: &RelocationWorker<'_>,
     map: &ClusterMap,
     rows: &[(RowVersion, &PlacementRow)],
 ) -> PassTally {
     let disk = worker.disk;
     let state = &worker.disk.progress.relocate.0;
-    let per_row = disk.store.usage().chunks.div_ceil(rows_naming(map.layout.tables(), disk.id).max(1) as u64);
+    let per_row = disk.store.usage().chunks.div_ceil(count_rows_naming(map.layout.tables(), disk.id).max(1) as u64);
     let mut tally = PassTally::default();
     let mut unlisted = rows.len() as u64;
     for rows in rows.chunks(ROWS_PER_PASS) {
-        state.lock().in_rows = tally.unfinished() + unlisted * per_row;
+        state.lock().in_rows = tally.unfinished_count() + unlisted * per_row;
         let mut unfinished = HashSet::new();
         let mut on_unfinished = |id: ChunkId| {
             unfinished.extend(map.layout.table(id.form()).map(|table| (id.form(), table.row_number_of(&id) as u32)));
@@ -192,7 +192,7 @@ async fn release_rows(
         tally.add(tally_or_blocked(disk, result));
         unlisted -= rows.len() as u64;
     }
-    state.lock().in_rows = tally.unfinished();
+    state.lock().in_rows = tally.unfinished_count();
     tally
 }
 
@@ -237,9 +237,9 @@ async fn drain_worklist(worker: &RelocationWorker<'_>) {
             let tally = tally_or_blocked(disk, worker.run_pass(&source, options, Some(&on_count), &mut |_| {}).await);
             schedule.record_pass(change_count, tally, started, Instant::now());
             last_inputs = inputs;
-            let remaining = state.lock().in_worklist.with_total(tally.unfinished());
+            let remaining = state.lock().in_worklist.with_total(tally.unfinished_count());
             on_count(remaining);
-            state.lock().emptied_at_signal = (tally.unfinished() == 0).then_some(signal_count);
+            state.lock().emptied_at_signal = (tally.unfinished_count() == 0).then_some(signal_count);
         }
         tokio::select! {
             () = sleep_until_next_poll() => {}
@@ -284,7 +284,7 @@ async fn retire_schemes(worker: &RelocationWorker<'_>) {
             }
             let tally = tally_or_blocked(disk, result);
             schedule.record_pass(change_count, tally, started, Instant::now());
-            state.lock().in_retiring = tally.unfinished();
+            state.lock().in_retiring = tally.unfinished_count();
         }
         sleep_until_next_poll().await;
     }

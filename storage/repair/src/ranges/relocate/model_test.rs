@@ -118,7 +118,7 @@ impl ModelDisk {
 
 /// The last step that a converter took. It may stop for good after any step, which is a crash of its node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Converter {
+enum ConverterStep {
     #[default]
     Idle,
     LookedUp(u8),
@@ -132,7 +132,7 @@ struct Conversion {
     now: u8,
     disks: [ModelDisk; 2],
     /// One converter for each version of the map.
-    converters: [Converter; 3],
+    converters: [ConverterStep; 3],
     /// When the upload's put was acknowledged.
     uploaded: Option<u8>,
     is_referenced: bool,
@@ -238,30 +238,30 @@ impl ConversionModel {
         let now = state.now;
         let agrees = |disk: ModelDisk, guard| !self.has_guard(guard) || self.maps[usize::from(disk.map)].0 == epoch;
         state.converters[version] = match state.converters[version] {
-            Converter::Idle => Converter::LookedUp(self.last_touch(old)?),
-            Converter::LookedUp(seen) => {
+            ConverterStep::Idle => ConverterStep::LookedUp(self.last_touch(old)?),
+            ConverterStep::LookedUp(seen) => {
                 let takes_put = target == COPY || self.maps[usize::from(new.map)].1 == STRIPE;
                 // The put may fail, and a piece that exists is not put again.
                 if new.piece.is_none() && old.piece.is_some() && takes_put {
                     state.disks[target].put(now, !self.has_faulty_codec);
                 }
-                Converter::Completed(seen)
+                ConverterStep::Completed(seen)
             }
-            Converter::Completed(seen) if !self.has_guard(ConversionGuard::ConfirmBeforeRelease) => {
-                Converter::Confirmed(seen)
+            ConverterStep::Completed(seen) if !self.has_guard(ConversionGuard::ConfirmBeforeRelease) => {
+                ConverterStep::Confirmed(seen)
             }
-            Converter::Completed(seen) => {
+            ConverterStep::Completed(seen) => {
                 let piece = new.piece.filter(|_| agrees(new, ConversionGuard::ConfirmChecksEpoch))?;
                 if self.has_guard(ConversionGuard::ConfirmTouches) {
                     state.disks[target].touch(now);
                 }
                 if piece.decodes || !self.has_guard(ConversionGuard::TrialDecode) {
-                    Converter::Confirmed(seen)
+                    ConverterStep::Confirmed(seen)
                 } else {
-                    Converter::Ended
+                    ConverterStep::Ended
                 }
             }
-            Converter::Confirmed(seen) => {
+            ConverterStep::Confirmed(seen) => {
                 if agrees(old, ConversionGuard::ReleaseChecksEpoch)
                     && (self.maps[usize::from(old.map)].1 == target
                         || !self.has_guard(ConversionGuard::ReleaseChecksPlacement))
@@ -269,9 +269,9 @@ impl ConversionModel {
                 {
                     state.disks[1 - target].piece = None;
                 }
-                Converter::Ended
+                ConverterStep::Ended
             }
-            Converter::Ended => return None,
+            ConverterStep::Ended => return None,
         };
         Some(state)
     }
@@ -364,21 +364,25 @@ struct ShardHolder {
 
 /// A writer with an old map stores a 2+1 stripe while that scheme retires. It needs all three shards to commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Retirement {
+struct RetirementModel {
     disks: [ShardHolder; 3],
     is_committed: bool,
     is_converted: bool,
     is_forgotten: bool,
 }
 
-fn push_retirement_steps(state: Retirement, next: &mut Vec<Retirement>, removed_guard: Option<ConversionGuard>) {
+fn push_retirement_steps(
+    state: RetirementModel,
+    next: &mut Vec<RetirementModel>,
+    removed_guard: Option<ConversionGuard>,
+) {
     let has_guard = |guard| removed_guard != Some(guard);
     if state.disks.iter().all(|disk| disk.put == LatePutStep::Acknowledged) {
-        next.push(Retirement { is_committed: true, ..state });
+        next.push(RetirementModel { is_committed: true, ..state });
     }
     let reports = state.disks.iter().filter(|disk| disk.pass == RetirementPassStep::Reported).count();
     if reports >= if has_guard(ConversionGuard::WaitForEveryDisk) { 3 } else { 1 } {
-        next.push(Retirement { is_forgotten: true, ..state });
+        next.push(RetirementModel { is_forgotten: true, ..state });
     }
     let is_readable = state.disks.iter().filter(|disk| disk.has_shard).count() >= 2;
     for (at, disk) in state.disks.into_iter().enumerate() {
@@ -413,7 +417,7 @@ fn push_retirement_steps(state: Retirement, next: &mut Vec<Retirement>, removed_
             RetirementPassStep::FoundShard
                 if is_readable && (state.is_committed || has_guard(ConversionGuard::ConvertUnreferenced)) =>
             {
-                Retirement {
+                RetirementModel {
                     is_converted: true,
                     ..with_disk(ShardHolder { pass: RetirementPassStep::Reported, has_shard: false, ..disk })
                 }
@@ -429,9 +433,9 @@ fn push_retirement_steps(state: Retirement, next: &mut Vec<Retirement>, removed_
 
 #[test]
 fn a_scheme_is_forgotten_safely_despite_a_late_writer_only_with_every_guard() {
-    let is_lost = |state: &Retirement| state.is_committed && state.is_forgotten && !state.is_converted;
+    let is_lost = |state: &RetirementModel| state.is_committed && state.is_forgotten && !state.is_converted;
     let loss = |removed_guard| {
-        find_loss(Retirement::default(), |state, next| push_retirement_steps(state, next, removed_guard), is_lost)
+        find_loss(RetirementModel::default(), |state, next| push_retirement_steps(state, next, removed_guard), is_lost)
     };
     assert_eq!(loss(None), None);
     for guard in [

@@ -87,7 +87,7 @@ pub struct PassTally {
 }
 
 impl PassTally {
-    pub fn unfinished(self) -> u64 {
+    pub fn unfinished_count(self) -> u64 {
         self.deferred + self.blocked
     }
 
@@ -160,7 +160,7 @@ impl<'a> RelocationWorker<'a> {
                         remaining = self.count_remaining(source).await?;
                         next_count = started + COUNT_INTERVAL.max(started.elapsed() * 20);
                     }
-                    on_count(remaining.with_total(remaining.pieces.max(tally.unfinished() + 1)));
+                    on_count(remaining.with_total(remaining.pieces.max(tally.unfinished_count() + 1)));
                 }
                 let (batch, later) = rest.split_at(self.batch_len(rest));
                 rest = later;
@@ -228,7 +228,7 @@ impl<'a> RelocationWorker<'a> {
             self.disk.store.update_worklists(finished, added).await?;
         }
         Ok(PassTally {
-            finished: listed.len() as u64 - tally.unfinished(),
+            finished: listed.len() as u64 - tally.unfinished_count(),
             throttled_time: throttled_time.into_inner(),
             ..tally
         })
@@ -315,7 +315,7 @@ impl PassSchedule {
         // Futile passes work at most a fifth of the time.
         let busy_time = (now - started).saturating_sub(tally.throttled_time);
         let delay = if is_stuck { busy_time * 4 } else { Duration::ZERO }.max(RETRY_BACKOFF.first);
-        let has_unfinished = tally.unfinished() > 0;
+        let has_unfinished = tally.unfinished_count() > 0;
         self.change_count = change_count;
         self.was_blocked = tally.blocked > 0 && !self.is_takeover_due(now);
         self.new_pieces_due_at = has_unfinished.then(|| now + delay);

@@ -234,7 +234,7 @@ async fn pieces_that_another_disk_releases_during_a_batch_are_finished_and_use_n
         tokio::time::resume();
 
         let tally = tokio::time::timeout(Duration::from_secs(60), pass).await.expect("no wait for the rate").unwrap();
-        assert_eq!((tally.finished, tally.unfinished()), (2, 0), "{len} bytes");
+        assert_eq!((tally.finished, tally.unfinished_count()), (2, 0), "{len} bytes");
         assert_eq!(fixture.disk(0).reads.load(Relaxed), 0, "{len} bytes");
         assert!(tally.throttled_time >= HOUR, "{tally:?}");
     }

@@ -5,7 +5,8 @@ use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_api::status::PieceStat;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, ShardTable, StorageForm};
 use cairn_storage_erasure::locate::{
-    LocatedPieces, SearchScope, locate_pieces, read_chunk, read_piece, read_stripe, run_blocking,
+    LocatedPieces, SearchScope, locate_pieces, read_and_decode_stripe, read_verified_chunk, read_verified_piece,
+    run_blocking,
 };
 use cairn_storage_erasure::stripe;
 use futures::future::join_all;
@@ -50,7 +51,7 @@ impl ChunkTransfer<'_> {
             let piece = PieceStat { id, len: total_len(&data), ..self.piece };
             puts.push(async move {
                 let disk_down = || DiskError::Unavailable("the disk is down".to_owned());
-                self.client.repair_disk(disk).ok_or_else(disk_down)?.put(id, data).await?;
+                self.client.repair_service(disk).ok_or_else(disk_down)?.put(id, data).await?;
                 metrics::counter!("cairn_moved_bytes_total").increment(piece.len.into());
                 Ok::<_, DiskError>((disk, piece))
             });
@@ -68,7 +69,7 @@ impl ChunkTransfer<'_> {
         located: &LocatedPieces,
     ) -> Result<Vec<Vec<Bytes>>, TransferError> {
         if missing.iter().all(|(_, id)| *id == self.piece.id)
-            && let Ok(data) = read_piece(self.client, self.disk, &self.piece).await
+            && let Ok(data) = read_verified_piece(self.client, self.disk, &self.piece).await
         {
             return Ok(vec![data; missing.len()]);
         }
@@ -94,7 +95,7 @@ impl ChunkTransfer<'_> {
         let mut nearby = located.clone();
         nearby.pieces.retain(|(disk, piece)| (*disk, piece.id) != (self.disk, self.piece.id));
         nearby.pieces.insert(0, (self.disk, self.piece));
-        if let result @ (Ok(_) | Err(DiskError::Busy)) = read_chunk(self.client, chunk, &nearby).await {
+        if let result @ (Ok(_) | Err(DiskError::Busy)) = read_verified_chunk(self.client, chunk, &nearby).await {
             return Ok(result?);
         }
         let mut map = self.map.clone();
@@ -106,7 +107,7 @@ impl ChunkTransfer<'_> {
         }
         let everywhere =
             locate_pieces(self.client, &map, &[chunk], SearchScope::Everywhere).await.pop().unwrap_or_default();
-        match read_chunk(self.client, chunk, &everywhere).await {
+        match read_verified_chunk(self.client, chunk, &everywhere).await {
             Ok(data) => Ok(data),
             Err(error @ (DiskError::Busy | DiskError::Unavailable(_))) => Err(error.into()),
             Err(_) => Err(TransferError::Unreadable(everywhere)),
@@ -127,7 +128,7 @@ impl ChunkTransfer<'_> {
         // Each trial gets exactly k shards, so that it cannot fall back to the data shards.
         for end in (scheme.data_shards() + 1..=scheme.width()).rev().step_by(scheme.data_shards()) {
             let trial = shards.get(end - scheme.data_shards()..end).ok_or(DiskError::NotFound)?.to_vec();
-            read_stripe(self.client, self.piece.id.chunk_id(), scheme, trial).await?;
+            read_and_decode_stripe(self.client, self.piece.id.chunk_id(), scheme, trial).await?;
         }
         Ok(())
     }

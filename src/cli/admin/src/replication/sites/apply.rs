@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::confirm::{confirm_changes, needs_confirmation};
+use cairn_cli_common::confirm::{confirm_destructive_changes, needs_confirmation};
 use cairn_cli_common::{endpoint, errln, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{KeyCopy, UserCopy};
@@ -51,7 +51,7 @@ pub(super) struct SiteSyncOutcome {
 impl SiteSyncOutcome {
     /// Changes the sites until `plan` finds nothing to do in a fresh read of them. Without `to`, the plan gets an empty
     /// destination and must change only the source.
-    pub async fn converge(
+    pub async fn apply_until_converged(
         &mut self,
         arguments: &SiteCommandArgs,
         from: &mut SiteConnection,
@@ -64,13 +64,13 @@ impl SiteSyncOutcome {
             let progress = if self.changes.is_empty() { "nothing was changed" } else { "stopped after some changes" };
             plan.ensure_applicable(arguments.overwrite || arguments.dry_run).context(progress)?;
             if !arguments.dry_run && needs_confirmation(arguments.yes) {
-                let confirmation = confirm_changes(plan.describe_overwrites(), plan.changes.len()).await;
+                let confirmation = confirm_destructive_changes(plan.describe_overwrites(), plan.changes.len()).await;
                 ensure!(confirmation.is_ok(), "canceled; {progress}");
             }
             self.left_out.extend(plan.left_out.into_iter().chain(arguments.other.except.iter().cloned()));
             self.warnings.extend(plan.warnings);
             if arguments.dry_run || plan.changes.is_empty() {
-                plan.changes.iter().for_each(|change| self.report_change(arguments, change));
+                plan.changes.iter().for_each(|change| self.record_and_print_change(arguments, change));
                 break;
             }
             for change in &plan.changes {
@@ -80,7 +80,7 @@ impl SiteSyncOutcome {
                 }
                 let result = self.execute_step(step, from, to.as_deref()).await;
                 result.with_context(|| FailedChange { item: item.clone(), description: description.clone() })?;
-                self.report_change(arguments, change);
+                self.record_and_print_change(arguments, change);
             }
             from.refresh_state().await?;
             if let Some(to) = &mut to {
@@ -98,8 +98,10 @@ impl SiteSyncOutcome {
     ) -> Result<()> {
         let to = to.context("the other site is not connected");
         let (to, call) = match step {
-            SiteSyncStep::Send(SiteSide::Source, call) => return from.client.send(call).await.map(drop),
-            SiteSyncStep::Send(SiteSide::Destination, call) => return to?.client.send(call).await.map(drop),
+            SiteSyncStep::Send(SiteSide::Source, call) => return from.client.send_with_retries(call).await.map(drop),
+            SiteSyncStep::Send(SiteSide::Destination, call) => {
+                return to?.client.send_with_retries(call).await.map(drop);
+            }
             SiteSyncStep::CopyUser { name, user, secret_of } => {
                 let secret_key = match secret_of {
                     Some(key) => Some(call_api(&from.client, routes::site_secret(key)).await?.secret_key),
@@ -113,7 +115,7 @@ impl SiteSyncOutcome {
             }
         };
         for site in [from, to] {
-            let url = endpoint::parse_url(&site.endpoint.url)?;
+            let url = endpoint::parse_http_url(&site.endpoint.url)?;
             if url.scheme() == "http" && !endpoint::is_loopback(&url) {
                 self.warnings.insert(format!("secret keys cross the network unencrypted, because {url} is not HTTPS"));
             }
@@ -121,7 +123,7 @@ impl SiteSyncOutcome {
         call_api(&to.client, call).await
     }
 
-    fn report_change(
+    fn record_and_print_change(
         &mut self,
         arguments: &SiteCommandArgs,
         SiteChange { item, description, overwrites, .. }: &SiteChange,

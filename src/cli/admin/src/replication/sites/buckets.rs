@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{BucketCopy, SiteBucket};
-use cairn_gateway_protocol::bucket_settings::describe_setting;
+use cairn_gateway_protocol::bucket_settings::setting_names;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::record::BucketSetting;
@@ -20,20 +20,25 @@ pub(super) fn plan_versioning(plan: &mut SiteSyncPlan, from: &SiteState, names: 
     for (name, _) in from.buckets.iter().filter(|(name, bucket)| names.contains(*name) && !bucket.versioned) {
         let item = format!("buckets.{name}");
         if !may_enable {
-            plan.block_bucket(
+            plan.add_bucket_problem(
                 name,
                 &format!("replication needs versioning; pass --enable-versioning, or --except {item}"),
             );
         }
         let mut document = XmlDocument::new("VersioningConfiguration");
-        document.text("Status", "Enabled");
+        document.text_element("Status", "Enabled");
         let call = UnsignedRequest::for_bucket(Method::PUT, name, "versioning").with_body(document.finish());
         plan.add_change(&item, "enable versioning at this site", false, SiteSyncStep::Send(SiteSide::Source, call));
     }
 }
 
 /// `to` is the destination's state after the identities were copied.
-pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, names: &BTreeSet<String>) {
+pub(super) fn plan_bucket_settings_copy(
+    plan: &mut SiteSyncPlan,
+    from: &SiteState,
+    to: &SiteState,
+    names: &BTreeSet<String>,
+) {
     if to.site.level < from.site.level {
         plan.problems.push(format!("the other site is below cluster level {}; upgrade it first", from.site.level));
     }
@@ -46,14 +51,14 @@ pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteStat
         plan.left_out.extend(bucket.left_out.iter().map(|setting| format!("{item}.{setting}")));
         let old = to.buckets.get(name);
         if bucket.unfinished || old.is_some_and(|old| old.unfinished) {
-            plan.block_bucket(name, "a fork or a restore is still filling it; finish that first");
+            plan.add_bucket_problem(name, "a fork or a restore is still filling it; finish that first");
         }
         let new = desired_settings(plan, name, &bucket.copy, old);
         if public_access_block(&new).union(public_access_block(&bucket.copy)) != public_access_block(&new) {
-            plan.block_bucket(name, "it could become public without its public_access_block; do not except that");
+            plan.add_bucket_problem(name, "it could become public without its public_access_block; do not except that");
         }
         // The setting is stored only while ACLs are enabled.
-        if new.settings.contains_key(describe_setting(BucketSetting::OwnershipControls).name) {
+        if new.settings.contains_key(setting_names(BucketSetting::OwnershipControls).name) {
             plan.warnings.push(format!(
                 "{item} has ACLs enabled, so its replicas belong to the replication user, and only identity policies \
                  give access to them; set its object ownership to BucketOwnerEnforced"
@@ -63,7 +68,7 @@ pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteStat
             .iter()
             .filter(|user| from.site.users.contains_key(*user) && !to.site.users.contains_key(*user))
         {
-            plan.block_bucket(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
+            plan.add_bucket_problem(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
         }
         if let Some(description) =
             old.map_or_else(|| Some("create".to_owned()), |old| diff_settings(plan, name, &old.copy, &new))
@@ -85,7 +90,7 @@ fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: O
     let old = old.map(|old| old.copy.clone()).unwrap_or_default();
     new.settings.retain(|setting, _| !is_excepted(setting));
     new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_excepted(setting)));
-    new.settings.insert(describe_setting(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));
+    new.settings.insert(setting_names(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));
     if is_excepted("quota") {
         (new.quota_bytes, new.quota_objects) = (old.quota_bytes, old.quota_objects);
     }
@@ -99,7 +104,7 @@ fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: O
 fn owner_and_grantees(bucket: &BucketCopy) -> BTreeSet<String> {
     let lists = [BucketSetting::Acl, BucketSetting::Grants]
         .into_iter()
-        .filter_map(|setting| bucket.settings.get(describe_setting(setting).name));
+        .filter_map(|setting| bucket.settings.get(setting_names(setting).name));
     let entries = lists.flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap_or_default());
     entries.filter_map(|entry| entry[0].as_str().map(str::to_owned)).chain([bucket.owner.clone()]).collect()
 }
@@ -107,7 +112,7 @@ fn owner_and_grantees(bucket: &BucketCopy) -> BTreeSet<String> {
 fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
     let item = format!("buckets.{name}");
     if old.owner != new.owner {
-        plan.block_bucket(
+        plan.add_bucket_problem(
             name,
             &format!(
                 "it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner \
@@ -116,9 +121,9 @@ fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &Bu
             ),
         );
     }
-    let lock = describe_setting(BucketSetting::ObjectLock).name;
+    let lock = setting_names(BucketSetting::ObjectLock).name;
     if old.settings.contains_key(lock) && !new.settings.contains_key(lock) {
-        plan.block_bucket(
+        plan.add_bucket_problem(
             name,
             &format!("the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"),
         );
@@ -141,5 +146,5 @@ fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &Bu
 fn public_access_block(bucket: &BucketCopy) -> PublicAccessBlock {
     let decode =
         |text| serde_json::from_slice(&hex::decode(text).unwrap_or_default()).unwrap_or(PublicAccessBlock::ALL);
-    bucket.settings.get(describe_setting(BucketSetting::PublicAccessBlock).name).map(decode).unwrap_or_default()
+    bucket.settings.get(setting_names(BucketSetting::PublicAccessBlock).name).map(decode).unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::outln;
 use cairn_gateway_remote::s3_error_code;
 
-use super::plan::{SiteSyncPlan, check_exceptions};
+use super::plan::{SiteSyncPlan, check_except_items_exist};
 use super::rules::SiteRole;
 use super::site::{MISSING_KEYS_HINT, SiteConnection, target_keys_from_env};
 use super::{SitePairArgs, buckets, identities};
@@ -41,7 +41,7 @@ async fn find_drift(
         report.not_compared.push(no_keys());
         return Ok(());
     }
-    let local = match SiteConnection::connect(endpoint).await {
+    let local = match SiteConnection::connect_and_read_state(endpoint).await {
         // Users other than root may compare objects.
         Err(error) if !is_requested && s3_error_code(&error) == Some("AccessDenied") => {
             report.not_compared.push("identities and bucket settings, which only root can read".to_owned());
@@ -70,14 +70,14 @@ async fn find_drift(
             continue;
         }
         let remote = local.connect_to_target(target, &options.site).await?;
-        check_exceptions(&options.except, [&local.state, &remote.state])?;
+        check_except_items_exist(&options.except, [&local.state, &remote.state])?;
         let is_serving = remote.state.failed_over_bucket().is_none()
             && names.iter().all(|name| local.state.role(name, target) != Some(SiteRole::Standby));
         let (from, to, site_label) =
             if is_serving { (&local.state, &remote.state, target) } else { (&remote.state, &local.state, "this site") };
         let mut plan = SiteSyncPlan::new(&options.except);
-        let state_after_copy = identities::plan_copy(&mut plan, from, to, 0);
-        buckets::plan_copy(&mut plan, from, &state_after_copy, &names);
+        let state_after_copy = identities::plan_identity_copy(&mut plan, from, to, 0);
+        buckets::plan_bucket_settings_copy(&mut plan, from, &state_after_copy, &names);
         let changes =
             plan.changes.iter().map(|change| format!("{} at {site_label}: {}", change.item, change.description));
         report.drift.extend(changes.chain(plan.problems));

@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 
 use super::apply::{SiteSyncOutcome, describe_buckets};
-use super::plan::{SiteSide, SiteSyncPlan, check_exceptions};
+use super::plan::{SiteSide, SiteSyncPlan, check_except_items_exist};
 use super::rules::{ReplicationLink, SiteRole};
 use super::site::{SiteConnection, SiteState};
 use super::{SiteCommandArgs, buckets, identities, objects};
@@ -33,24 +33,24 @@ pub struct FailbackArgs {
 }
 
 pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, standby_name }: FailbackArgs) -> Result<()> {
-    let mut standby = SiteConnection::connect(&common.endpoint).await?;
+    let mut standby = SiteConnection::connect_and_read_state(&common.endpoint).await?;
     let target = &common.target;
     let mut names = standby.state.select_buckets(&common)?;
     let role = |name: &String| standby.state.role(name, target);
     if let Some(name) = names.iter().find(|name| role(name) == Some(SiteRole::Primary)) {
         bail!("this site is the primary for {name}; run the command at the standby");
     }
-    let since_ms = names.iter().filter_map(|name| role(name)?.failover_ms()).min();
+    let since_ms = names.iter().filter_map(|name| role(name)?.failed_over_at_ms()).min();
     let mut primary = standby.connect_to_target(target, &common.other.site).await?;
     let local_name = &primary.state.name_of_standby(standby_name.as_deref(), &common.endpoint.url)?;
     let mut outcome = SiteSyncOutcome::default();
 
     if let Some(since_ms) = since_ms {
-        check_exceptions(&common.other.except, [&standby.state, &primary.state])?;
+        check_except_items_exist(&common.other.except, [&standby.state, &primary.state])?;
         outcome.warnings.extend(identities::describe_uncopied_items(&standby.state, &primary.state, target));
         // The primary never stopped serving a bucket that it replicates and that was not failed over.
         names.retain(|name| {
-            role(name).and_then(SiteRole::failover_ms).is_some() || !primary.state.replicates_to(name, local_name)
+            role(name).and_then(SiteRole::failed_over_at_ms).is_some() || !primary.state.replicates_to(name, local_name)
         });
         // Only a new primary is known to lack identities because they were lost, and not because they were revoked.
         let shared_until_ms = if names.iter().any(|name| !primary.state.rules_to_target(name, local_name).is_empty()) {
@@ -60,8 +60,8 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
         };
         let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
             buckets::plan_versioning(plan, from, &names, enable_versioning);
-            let to = identities::plan_copy(plan, from, to, shared_until_ms);
-            buckets::plan_copy(plan, from, &to, &names);
+            let to = identities::plan_identity_copy(plan, from, to, shared_until_ms);
+            buckets::plan_bucket_settings_copy(plan, from, &to, &names);
             let back = ReplicationLink { sender: from, side: SiteSide::Source, target };
             plan_two_way_replication(
                 plan,
@@ -70,14 +70,14 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
                 &names,
             );
         };
-        outcome.converge(&common, &mut standby, Some(&mut primary), build_plan).await?;
+        outcome.apply_until_converged(&common, &mut standby, Some(&mut primary), build_plan).await?;
     } else {
         names.retain(|name| role(name).is_some());
         let is_repeated = !names.is_empty() && names.iter().all(|name| primary.state.replicates_to(name, local_name));
         ensure!(
             is_repeated,
             "this site has not taken over from {target}; run `cairn replication failover {target}{}` first",
-            common.endpoint.command_flags()
+            common.endpoint.flags_for_suggested_command()
         );
         outcome.left_out.insert("identities and settings, because the failback was already made".to_owned());
     }
@@ -115,12 +115,12 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
             bail!("the bucket {name} was created meanwhile; repeat the command");
         }
         let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
-            let to = identities::plan_copy(plan, from, to, 0);
-            buckets::plan_copy(plan, from, &to, &names);
+            let to = identities::plan_identity_copy(plan, from, to, 0);
+            buckets::plan_bucket_settings_copy(plan, from, &to, &names);
             let link = ReplicationLink { sender: from, side: SiteSide::Source, target };
             names.iter().for_each(|name| link.plan_rule(plan, name, SiteRole::Standby, None));
         };
-        outcome.converge(&common, &mut standby, Some(&mut primary), build_plan).await?;
+        outcome.apply_until_converged(&common, &mut standby, Some(&mut primary), build_plan).await?;
     }
     let verdict = match outcome.verified {
         true => "Verified: each site has every version that the other had when the command began.",
@@ -148,7 +148,7 @@ fn plan_two_way_replication(
         back.plan_takeover(
             plan,
             name,
-            !primary.replicates_to(name, forward.target) || primary.is_restored(name, forward.target),
+            !primary.replicates_to(name, forward.target) || primary.is_primary_from_other_cluster(name, forward.target),
         );
         let is_unrelated = standby.rules_to_target(name, back.target).is_empty()
             && primary.rules_to_target(name, forward.target).is_empty()

@@ -9,7 +9,7 @@ use cairn_gateway_admin_types::status::Health;
 use clap::Args;
 
 use super::apply::{SiteSyncOutcome, describe_buckets};
-use super::plan::{SiteSide, SiteSyncPlan, check_exceptions};
+use super::plan::{SiteSide, SiteSyncPlan, check_except_items_exist};
 use super::rules::{ReplicationLink, SiteRole};
 use super::site::{SiteConnection, SiteState};
 use super::{SiteCommandArgs, identities, objects, standby};
@@ -35,7 +35,7 @@ pub struct FailoverArgs {
 pub async fn run(arguments: FailoverArgs) -> Result<()> {
     let common = &arguments.common;
     let target = &arguments.common.target;
-    let mut standby = SiteConnection::connect(&common.endpoint).await?;
+    let mut standby = SiteConnection::connect_and_read_state(&common.endpoint).await?;
     let mut outcome = SiteSyncOutcome::default();
     let is_versioned =
         |name: &String| standby.state.buckets.get(name).is_some_and(|bucket| bucket.versioned && !bucket.unfinished);
@@ -68,7 +68,7 @@ pub async fn run(arguments: FailoverArgs) -> Result<()> {
         let link = ReplicationLink { sender: local, side: SiteSide::Source, target };
         names.iter().for_each(|name| link.plan_takeover(plan, name, false));
     };
-    outcome.converge(common, &mut standby, None, build_plan).await?;
+    outcome.apply_until_converged(common, &mut standby, None, build_plan).await?;
     let verdict = match outcome.verified {
         true => format!("Verified: this site has every version that {target} had when the command began."),
         false => {
@@ -92,7 +92,7 @@ async fn sync_from_primary(
     let common = &arguments.common;
     let target = &arguments.common.target;
     let mut primary = standby.connect_to_target(target, &common.other.site).await?;
-    check_exceptions(&common.other.except, [&primary.state, &standby.state])?;
+    check_except_items_exist(&common.other.except, [&primary.state, &standby.state])?;
     outcome.warnings.extend(identities::describe_uncopied_items(&primary.state, &standby.state, "this site"));
     let local_name = primary.state.name_of_standby(arguments.standby_name.as_deref(), &common.endpoint.url)?;
     let replicated: BTreeSet<_> =
@@ -103,7 +103,7 @@ async fn sync_from_primary(
             .insert(format!("{name} was not compared, because {target} does not replicate it to this site"));
     }
     // After an earlier failover, and if the primary was restored or is new, this site has the newer settings.
-    let is_restored = replicated.iter().any(|name| primary.state.is_restored(name, &local_name));
+    let is_restored = replicated.iter().any(|name| primary.state.is_primary_from_other_cluster(name, &local_name));
     let is_primary_current = !replicated.is_empty() && !is_restored && standby.state.failed_over_bucket().is_none();
     let mut shortfalls = Vec::new();
     let check_shortfalls = |shortfalls: &[String]| {
@@ -132,7 +132,7 @@ async fn sync_from_primary(
             plan.left_out.push(format!("the identities and settings at {target}, which may be older than this site's"));
         }
     };
-    outcome.converge(common, &mut primary, Some(standby), build_plan).await?;
+    outcome.apply_until_converged(common, &mut primary, Some(standby), build_plan).await?;
     if !common.dry_run && !replicated.is_empty() {
         shortfalls.extend(objects::resync_to_target(outcome, &primary, &local_name, &replicated).await?);
         check_shortfalls(&shortfalls)?;

@@ -16,7 +16,7 @@ pub async fn check_overwrite(
     scope: &ReplicationScope,
     options: &OtherSiteArgs,
 ) -> Result<()> {
-    let local = SiteConnection::connect(endpoint).await?;
+    let local = SiteConnection::connect_and_read_state(endpoint).await?;
     let mut standbys = BTreeSet::new();
     for queue in scope.fetch_state(endpoint).await?.buckets {
         let bucket = &queue.bucket;
@@ -27,7 +27,7 @@ pub async fn check_overwrite(
             "this site is the standby for {bucket}, so it may not overwrite {target}"
         );
         ensure!(
-            !local.state.is_restored(bucket, target),
+            !local.state.is_primary_from_other_cluster(bucket, target),
             "this site was restored, so {target} has newer data; fail over and back there"
         );
         standbys.extend((role == Some(SiteRole::Primary)).then_some(queue.target));

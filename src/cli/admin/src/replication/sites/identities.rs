@@ -17,7 +17,12 @@ use super::site::SiteState;
 ///
 /// A user or key that the source has had since before `shared_until_ms` came from the destination. If it is missing
 /// there it was revoked, and copying it back needs `--overwrite`.
-pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, shared_until_ms: u64) -> SiteState {
+pub(super) fn plan_identity_copy(
+    plan: &mut SiteSyncPlan,
+    from: &SiteState,
+    to: &SiteState,
+    shared_until_ms: u64,
+) -> SiteState {
     plan.left_out.extend(from.site.left_out.iter().cloned());
     let mut planner = IdentityPlanner { plan, from: &from.site, to: to.clone(), shared_until_ms };
     planner.exclude_replication_users();
@@ -46,7 +51,7 @@ pub(super) fn plan_revocations(plan: &mut SiteSyncPlan, from: &SiteState, to: &S
             continue;
         }
         let renamed = || from.users.values().find(|user| user.id == old.id);
-        let source = from.users.get(name).filter(|user| old.can_become(user)).or_else(renamed);
+        let source = from.users.get(name).filter(|user| old.has_same_immutable_fields(user)).or_else(renamed);
         let item = format!("users.{name}");
         if source.is_none_or(|user| user.rights.disabled) {
             plan.add_change(&item, "disable", true, SiteSyncStep::at_destination(routes::switch_user(name, "disable")));
@@ -195,13 +200,13 @@ impl IdentityPlanner<'_> {
                     old.is_some(),
                     SiteSyncStep::at_destination(routes::copy_group(name, group)),
                 );
-                self.check_policies(&item, group);
+                self.note_missing_policies(&item, group);
                 self.to.site.groups.insert(name.clone(), group.clone());
             }
         }
     }
 
-    fn check_policies(&mut self, item: &str, rights: &SiteRights) {
+    fn note_missing_policies(&mut self, item: &str, rights: &SiteRights) {
         let is_missing =
             |name: &&String| self.from.policies.contains_key(*name) && !self.to.site.policies.contains_key(*name);
         let missing = rights.policies.iter().filter(is_missing);
@@ -210,8 +215,8 @@ impl IdentityPlanner<'_> {
 
     fn plan_user(&mut self, name: &str, user: &SiteUser) {
         let item = format!("users.{name}");
-        if self.to.site.users.get(name).is_some_and(|old| !old.can_become(user)) {
-            self.remove_namesake(&item, name);
+        if self.to.site.users.get(name).is_some_and(|old| !old.has_same_immutable_fields(user)) {
+            self.plan_namesake_removal(&item, name);
         }
         let old = self.to.site.users.get(name);
         let mut user = user.clone();
@@ -240,11 +245,11 @@ impl IdentityPlanner<'_> {
         if let Some((other, _)) = self.to.site.users.iter().find(|(_, other)| old.is_none() && other.id == user.id) {
             self.plan.problems.push(format!("{item}: the other site has this user as {other}; rename it there"));
         }
-        self.check_policies(&item, &user.rights);
+        self.note_missing_policies(&item, &user.rights);
         let missing = user.groups.iter().filter(|group| !self.to.site.groups.contains_key(*group));
         self.plan.problems.extend(missing.map(|group| format!("{item}: it needs groups.{group}, which is left out")));
         if let Some(key) = &secret_of {
-            self.check_key(&item, key, name);
+            self.note_key_problems(&item, key, name);
         }
         self.to.site.users.insert(name.to_owned(), user.clone());
         self.plan.add_change(
@@ -256,7 +261,7 @@ impl IdentityPlanner<'_> {
     }
 
     /// Removes a different user of the same name, whose first key would otherwise stay valid.
-    fn remove_namesake(&mut self, item: &str, name: &str) {
+    fn plan_namesake_removal(&mut self, item: &str, name: &str) {
         if let Some((bucket, _)) = self.to.buckets.iter().find(|(_, bucket)| bucket.copy.owner == name) {
             self.plan.problems.push(format!(
                 "{item}: a different user of this name owns {bucket} at the other site; rename that user, or pass --except {item}"
@@ -294,7 +299,7 @@ impl IdentityPlanner<'_> {
                 }
             };
             let item = format!("keys.{name}");
-            self.check_key(&item, name, &key.user);
+            self.note_key_problems(&item, name, &key.user);
             self.to.site.keys.insert(name.clone(), key.clone());
             self.plan.add_change(
                 &item,
@@ -316,7 +321,7 @@ impl IdentityPlanner<'_> {
         self.from.digests.get(key).is_none_or(|digest| self.to.site.digests.get(key) != Some(digest))
     }
 
-    fn check_key(&mut self, item: &str, key: &str, user: &str) {
+    fn note_key_problems(&mut self, item: &str, key: &str, user: &str) {
         if !self.from.digests.contains_key(key) {
             self.plan
                 .problems

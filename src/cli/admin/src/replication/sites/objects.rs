@@ -12,7 +12,7 @@ use cairn_gateway_admin_types::routes;
 use super::apply::SiteSyncOutcome;
 use super::site::SiteConnection;
 use crate::replication::resync;
-use crate::replication::status::pluralize;
+use crate::replication::status::count_with_noun;
 use crate::replication::verify::ReplicationScope;
 
 /// Delays before a probe is repeated, in milliseconds. The target's other gateways may not know a new user yet.
@@ -57,7 +57,7 @@ pub(super) async fn resync_to_target(
     let report =
         report.with_context(|| format!("failed to bring the objects to {target}; the command can be repeated"))?;
     for bucket in report.buckets.iter().filter(|_| !is_json) {
-        let compared = pluralize(bucket.compared, "version");
+        let compared = count_with_noun(bucket.compared, "version");
         let behind = bucket.missing + bucket.changed;
         let ahead = bucket.extra + bucket.newer;
         outln!("{}: {compared} compared, {behind} lacking, {ahead} only there", bucket.name());
@@ -71,7 +71,7 @@ pub(super) async fn resync_to_target(
     Ok((lacking > 0).then(|| {
         format!(
             "{target} still lacks {}, which `cairn replication verify` at {url} lists",
-            pluralize(lacking, "version")
+            count_with_noun(lacking, "version")
         )
     }))
 }

@@ -15,7 +15,7 @@ use super::{SiteCommandArgs, identities};
 
 /// Applies `build_plan` to as many of `names` as possible, and adds the obstacles to the outcome's problems. Returns the
 /// buckets that are up to date, or `None` if the identities are not.
-pub(super) async fn converge(
+pub(super) async fn converge_partially(
     outcome: &mut SiteSyncOutcome,
     common: &SiteCommandArgs,
     from: &mut SiteConnection,
@@ -40,10 +40,10 @@ pub(super) async fn converge(
             break;
         }
         let plan_rest = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
-        let Err(error) = outcome.converge(common, from, Some(&mut *to), plan_rest).await else {
+        let Err(error) = outcome.apply_until_converged(common, from, Some(&mut *to), plan_rest).await else {
             return Ok(Some(names));
         };
-        let item = record_failure(outcome, error, [&mut *from, &mut *to]).await?;
+        let item = record_failure_and_refresh(outcome, error, [&mut *from, &mut *to]).await?;
         if !item.strip_prefix("buckets.").is_some_and(|bucket| names.remove(bucket)) {
             break;
         }
@@ -54,13 +54,15 @@ pub(super) async fn converge(
             identities::plan_revocations(plan, from, to);
             plan.changes.retain(|change| !failed.contains(&change.item));
         };
-        let Err(error) = outcome.converge(common, from, Some(&mut *to), plan_rest).await else { return Ok(None) };
-        failed.insert(record_failure(outcome, error, [&mut *from, &mut *to]).await?);
+        let Err(error) = outcome.apply_until_converged(common, from, Some(&mut *to), plan_rest).await else {
+            return Ok(None);
+        };
+        failed.insert(record_failure_and_refresh(outcome, error, [&mut *from, &mut *to]).await?);
     }
 }
 
 /// Records a failed change, reads both sites again, and returns the change's item. Passes any other error on.
-async fn record_failure(
+async fn record_failure_and_refresh(
     outcome: &mut SiteSyncOutcome,
     error: anyhow::Error,
     sites: [&mut SiteConnection; 2],

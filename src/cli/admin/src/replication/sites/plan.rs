@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cairn_gateway_admin_types::site::{SiteKey, SiteUser};
-use cairn_gateway_protocol::bucket_settings::describe_setting;
+use cairn_gateway_protocol::bucket_settings::setting_names;
 use cairn_storage_api::meta::record::BucketSetting;
 
 use super::site::SiteState;
@@ -75,7 +75,7 @@ impl SiteSyncPlan {
     }
 
     /// Records a problem that concerns only `bucket`.
-    pub fn block_bucket(&mut self, bucket: &str, reason: &str) {
+    pub fn add_bucket_problem(&mut self, bucket: &str, reason: &str) {
         let problem = format!("buckets.{bucket}: {reason}");
         self.problems.push(problem.clone());
         self.blocked_buckets.push((bucket.to_owned(), problem));
@@ -113,12 +113,12 @@ pub(super) fn describe_replaced_parts<'a>(parts: impl IntoIterator<Item = (&'a s
 }
 
 /// Checks that each value of `--except` names something at one of the sites, because a typo would copy the real item.
-pub(super) fn check_exceptions(except: &[String], sites: [&SiteState; 2]) -> Result<()> {
+pub(super) fn check_except_items_exist(except: &[String], sites: [&SiteState; 2]) -> Result<()> {
     let is_setting = |name: &str| {
         ["owner", "quota"].contains(&name)
             || BucketSetting::ALL
                 .into_iter()
-                .any(|known| known != BucketSetting::Versioning && describe_setting(known).name == name)
+                .any(|known| known != BucketSetting::Versioning && setting_names(known).name == name)
     };
     for item in except {
         let exists = |SiteState { site, buckets }: &SiteState| match item.split_once('.') {

@@ -7,7 +7,7 @@ use cairn_gateway_admin_types::call::RawBody;
 use cairn_gateway_admin_types::replication::DestinationApproval;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::SiteTarget;
-use cairn_gateway_protocol::xml::{read_replication, write_replication};
+use cairn_gateway_protocol::xml::{parse_replication_xml, replication_to_xml};
 use cairn_storage_api::meta::record::MAX_INLINE_POLICIES_LEN;
 use cairn_storage_api::meta::replication::{
     DestinationSyntax, FilterSyntax, ReplicationConfig, ReplicationDestination, ReplicationRule, RuleSyntax,
@@ -75,7 +75,7 @@ impl SiteRole {
         }
     }
 
-    pub fn failover_ms(self) -> Option<u64> {
+    pub fn failed_over_at_ms(self) -> Option<u64> {
         if let Self::FailedOver { since_ms } = self { Some(since_ms) } else { None }
     }
 }
@@ -105,7 +105,7 @@ impl SiteState {
     }
 
     /// Returns whether the bucket became a primary in another cluster, from whose backup this one was restored.
-    pub fn is_restored(&self, bucket: &str, target: &str) -> bool {
+    pub fn is_primary_from_other_cluster(&self, bucket: &str, target: &str) -> bool {
         let own_rule_id = SiteRole::Primary.rule_id(target, &self.site.cluster);
         self.rules_to_target(bucket, target)
             .iter()
@@ -124,7 +124,8 @@ impl SiteState {
 
     /// Returns a bucket for which this site has taken over from another, if there is one.
     pub fn failed_over_bucket(&self) -> Option<&String> {
-        let is_failover = |rule: &ReplicationRule| SiteRole::from_rule(rule).and_then(SiteRole::failover_ms).is_some();
+        let is_failover =
+            |rule: &ReplicationRule| SiteRole::from_rule(rule).and_then(SiteRole::failed_over_at_ms).is_some();
         self.buckets.keys().find(|bucket| {
             self.replication_configuration(bucket)
                 .is_some_and(|configuration| configuration.rules.iter().any(is_failover))
@@ -154,8 +155,11 @@ impl ReplicationLink<'_> {
     /// The standby's existing versions came from the primary, so they are offered only if that `has_lost_data`. A resync
     /// alone would leave out noncurrent delete markers.
     pub fn plan_takeover(&self, plan: &mut SiteSyncPlan, bucket: &str, has_lost_data: bool) {
-        let since_ms =
-            self.sender.role(bucket, self.target).and_then(SiteRole::failover_ms).unwrap_or(self.sender.site.now_ms);
+        let since_ms = self
+            .sender
+            .role(bucket, self.target)
+            .and_then(SiteRole::failed_over_at_ms)
+            .unwrap_or(self.sender.site.now_ms);
         self.plan_put_rule(plan, bucket, SiteRole::FailedOver { since_ms }, has_lost_data, None);
     }
 
@@ -192,7 +196,7 @@ impl ReplicationLink<'_> {
                 let call = UnsignedRequest::for_bucket(Method::PUT, bucket, "replication").with_body(document);
                 plan.add_change(&item, description, overwrite_reason.is_some(), SiteSyncStep::Send(self.side, call));
             }
-            Err(error) => plan.block_bucket(bucket, &format!("it cannot replicate to {target}: {error}")),
+            Err(error) => plan.add_bucket_problem(bucket, &format!("it cannot replicate to {target}: {error}")),
         }
     }
 
@@ -227,10 +231,10 @@ impl ReplicationLink<'_> {
             paused: false,
             extras: Vec::new(),
         });
-        let document = write_replication(&configuration).finish();
+        let document = replication_to_xml(&configuration).finish();
         let usable = self.sender.site.targets.iter().filter(|(_, target)| target.allows_bucket(bucket));
         let usable: Vec<_> = usable.map(|(name, _)| name.as_str()).collect();
-        read_replication(document.as_bytes(), &usable).map_err(|error| anyhow!("{}", error.message()))?;
+        parse_replication_xml(document.as_bytes(), &usable).map_err(|error| anyhow!("{}", error.message()))?;
         Ok(document)
     }
 

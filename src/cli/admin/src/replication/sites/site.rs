@@ -38,7 +38,7 @@ pub(super) fn target_keys_from_env() -> Option<(String, String)> {
 }
 
 impl SiteConnection {
-    pub async fn connect(endpoint: &AdminEndpoint) -> Result<Self> {
+    pub async fn connect_and_read_state(endpoint: &AdminEndpoint) -> Result<Self> {
         Self::connect_with_salt(endpoint.clone(), hex::encode(rand::random::<[u8; 16]>())).await
     }
 
@@ -68,7 +68,7 @@ impl SiteConnection {
     }
 
     fn target_url<'a>(&'a self, target: &str, options: &'a OtherSiteArgs) -> Result<&'a str> {
-        Ok(options.target_endpoint.as_ref().unwrap_or(&self.state.target(target)?.endpoint))
+        Ok(options.target_endpoint.as_ref().unwrap_or(&self.state.require_target(target)?.endpoint))
     }
 
     pub fn has_keys_for(&self, target: &str, options: &OtherSiteArgs) -> Result<bool> {
@@ -127,7 +127,7 @@ async fn read_site_state(client: &RetryingClient, salt: &str) -> Result<SiteStat
 }
 
 impl SiteState {
-    pub fn target(&self, name: &str) -> Result<&SiteTarget> {
+    pub fn require_target(&self, name: &str) -> Result<&SiteTarget> {
         self.site.targets.get(name).with_context(|| {
             let names: Vec<_> = self.site.targets.keys().map(String::as_str).collect();
             let configured = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
@@ -140,7 +140,7 @@ impl SiteState {
     /// Returns the name by which this primary knows its standby at `url`, unless `given_name` is that name.
     pub fn name_of_standby(&self, given_name: Option<&str>, url: &str) -> Result<String> {
         if let Some(name) = given_name {
-            return self.target(name).map(|_| name.to_owned()).context("at the primary");
+            return self.require_target(name).map(|_| name.to_owned()).context("at the primary");
         }
         let targets = &self.site.targets;
         let is_at_url = |target: &SiteTarget| is_same_url(&target.endpoint, url);
@@ -172,7 +172,7 @@ impl SiteState {
     /// Like [`Self::select_buckets`], but returns the problems of the named buckets unless no bucket is usable.
     pub fn select_usable_buckets(&self, common: &SiteCommandArgs) -> Result<(BTreeSet<String>, Vec<String>)> {
         let SiteCommandArgs { target: name, buckets, other, .. } = common;
-        let target = self.target(name)?;
+        let target = self.require_target(name)?;
         let mut problems = Vec::new();
         for bucket in buckets {
             if !self.buckets.contains_key(bucket) {

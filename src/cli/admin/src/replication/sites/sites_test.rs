@@ -24,7 +24,7 @@ fn site_with_users(users: &[(&str, &str)], link: &str) -> SiteState {
 
 fn plan_identities(from: &SiteState, to: &SiteState, shared_until_ms: u64) -> SiteSyncPlan {
     let mut plan = SiteSyncPlan::default();
-    identities::plan_copy(&mut plan, from, to, shared_until_ms);
+    identities::plan_identity_copy(&mut plan, from, to, shared_until_ms);
     plan
 }
 

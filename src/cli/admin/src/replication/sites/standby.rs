@@ -10,7 +10,7 @@ use cairn_cli_common::error::format_error_chain;
 use clap::Args;
 
 use super::apply::{SiteSyncOutcome, describe_buckets};
-use super::plan::{SiteSide, SiteSyncPlan, check_exceptions, format_error_list};
+use super::plan::{SiteSide, SiteSyncPlan, check_except_items_exist, format_error_list};
 use super::rules::{REPLICATION_POLICY_NAME, ReplicationLink, SiteRole};
 use super::site::{SiteConnection, SiteState};
 use super::{SiteCommandArgs, buckets, identities, objects, partial};
@@ -30,12 +30,13 @@ pub struct StandbyArgs {
 }
 
 pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) -> Result<()> {
-    let mut primary = SiteConnection::connect(&common.endpoint).await?;
+    let mut primary = SiteConnection::connect_and_read_state(&common.endpoint).await?;
     let target = &common.target;
     let (mut names, problems) = primary.state.select_usable_buckets(&common)?;
     // A rule with this cluster's own id shows that an earlier run settled the direction.
     let is_established = primary.state.buckets.keys().any(|name| {
-        primary.state.role(name, target) == Some(SiteRole::Primary) && !primary.state.is_restored(name, target)
+        primary.state.role(name, target) == Some(SiteRole::Primary)
+            && !primary.state.is_primary_from_other_cluster(name, target)
     });
     ensure!(is_established || problems.is_empty(), problems.join("; "));
     let is_standby = |name: &&String| primary.state.role(name, target).is_some_and(|role| role != SiteRole::Primary);
@@ -75,7 +76,7 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
         false
     });
     for item in &common.other.except {
-        match check_exceptions(std::slice::from_ref(item), [&primary.state, &standby.state]) {
+        match check_except_items_exist(std::slice::from_ref(item), [&primary.state, &standby.state]) {
             // The bucket was deleted, or this is a typo that was meant to protect any of the others.
             Err(error) if is_established && item.starts_with("buckets.") => {
                 outcome.problems.push(error.to_string());
@@ -113,17 +114,17 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
         self::plan_standby(plan, from, to, target, names);
     };
     let copy_result = if is_established {
-        partial::converge(&mut outcome, &common, &mut primary, &mut standby, names, build_plan).await
+        partial::converge_partially(&mut outcome, &common, &mut primary, &mut standby, names, build_plan).await
     } else {
         let plan_all = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
-        outcome.converge(&common, &mut primary, Some(&mut standby), plan_all).await?;
+        outcome.apply_until_converged(&common, &mut primary, Some(&mut standby), plan_all).await?;
         Ok(Some(names))
     };
-    report_outcome(outcome, &common, &primary, copy_result).await
+    probe_and_print_outcome(outcome, &common, &primary, copy_result).await
 }
 
-/// Prints the outcome, and fails if it has problems. `copy_result` is as [`partial::converge`] returns it.
-async fn report_outcome(
+/// Prints the outcome, and fails if it has problems. `copy_result` is as [`partial::converge_partially`] returns it.
+async fn probe_and_print_outcome(
     mut outcome: SiteSyncOutcome,
     common: &SiteCommandArgs,
     primary: &SiteConnection,
@@ -163,7 +164,7 @@ fn why_target_may_be_newer(
     names: &BTreeSet<String>,
     is_established: bool,
 ) -> Option<String> {
-    if from.buckets.keys().any(|name| from.is_restored(name, target)) {
+    if from.buckets.keys().any(|name| from.is_primary_from_other_cluster(name, target)) {
         return Some("this site was restored from a backup".to_owned());
     }
     if is_established {
@@ -203,14 +204,16 @@ pub(super) fn plan_standby(
 ) {
     let only_at_target = to.items_missing_from(from, &plan.exceptions);
     plan.left_out.extend(only_at_target.iter().map(|item| format!("{item} (only at {target})")));
-    let to = identities::plan_copy(plan, from, to, 0);
-    buckets::plan_copy(plan, from, &to, names);
+    let to = identities::plan_identity_copy(plan, from, to, 0);
+    buckets::plan_bucket_settings_copy(plan, from, &to, names);
     let link = ReplicationLink { sender: from, side: SiteSide::Source, target };
     if !names.is_empty() {
         link.plan_replica_policy(plan, &to, names);
     }
     for name in names {
-        if from.rules_to_target(name, target).iter().any(|rule| rule.paused) && !from.is_restored(name, target) {
+        if from.rules_to_target(name, target).iter().any(|rule| rule.paused)
+            && !from.is_primary_from_other_cluster(name, target)
+        {
             plan.warnings.push(format!("the replication of {name} to {target} stays paused"));
         } else {
             link.plan_rule(plan, name, SiteRole::Primary, None);

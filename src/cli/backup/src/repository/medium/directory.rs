@@ -52,7 +52,7 @@ impl DirectoryMedium {
         Ok(path.display().to_string())
     }
 
-    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
+    pub async fn read_up_to(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
         let path = self.root.join(name);
         run_blocking(move || {
             let Some(file) = none_if_not_found(File::open(&path))? else { return Ok(None) };
@@ -82,7 +82,7 @@ impl DirectoryMedium {
         .await
     }
 
-    pub async fn touch(&self, name: &str) -> Result<()> {
+    pub async fn create_empty_or_touch(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
         // Truncating sets the modification time, by the file server's clock if there is one.
         run_blocking(move || Ok(retry_with_parent_dirs(&path, || File::create(&path)).map(drop)?)).await

@@ -54,23 +54,23 @@ impl RepositoryMedium {
     }
 
     /// Returns the id of the Cairn cluster that stores the objects, if one does.
-    pub async fn hosting_cluster(&self) -> Result<Option<String>> {
+    pub async fn fetch_hosting_cluster_id(&self) -> Result<Option<String>> {
         let Self::S3(bucket) = self else { return Ok(None) };
-        bucket.hosting_cluster().await.with_context(|| format!("cannot list {self}"))
+        bucket.fetch_hosting_cluster_id().await.with_context(|| format!("cannot list {self}"))
     }
 
     /// Reads at most `limit` bytes of an object; `None` if it does not exist.
-    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
+    pub async fn read_up_to(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
         match self {
-            Self::Directory(directory) => directory.get(name, limit).await,
-            Self::S3(bucket) => bucket.get(name, limit).await,
+            Self::Directory(directory) => directory.read_up_to(name, limit).await,
+            Self::S3(bucket) => bucket.read_up_to(name, limit).await,
         }
         .with_context(|| format!("cannot read {self}/{name}"))
     }
 
     pub async fn exists(&self, name: &str) -> Result<bool> {
         match self {
-            Self::Directory(directory) => directory.get(name, 0).await.map(|bytes| bytes.is_some()),
+            Self::Directory(directory) => directory.read_up_to(name, 0).await.map(|bytes| bytes.is_some()),
             Self::S3(bucket) => bucket.exists(name).await,
         }
         .with_context(|| format!("cannot read {self}/{name}"))
@@ -96,9 +96,9 @@ impl RepositoryMedium {
     }
 
     /// Creates an empty object, or renews its modification time.
-    pub async fn touch(&self, name: &str) -> Result<()> {
+    pub async fn create_empty_or_touch(&self, name: &str) -> Result<()> {
         match self {
-            Self::Directory(directory) => directory.touch(name).await,
+            Self::Directory(directory) => directory.create_empty_or_touch(name).await,
             Self::S3(bucket) => bucket.put(name, Bytes::new()).await,
         }
         .with_context(|| format!("cannot write {self}/{name}"))

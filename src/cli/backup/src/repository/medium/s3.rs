@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_cli_common::alias;
-use cairn_cli_common::endpoint::{ConnectOptions, parse_url};
+use cairn_cli_common::endpoint::{ConnectOptions, parse_http_url};
 use cairn_cli_common::store::{
     RemoteRequest, RemoteStore, content_md5_headers, error_status, for_each_xml_child, is_transient, s3_error_code,
 };
@@ -42,7 +42,7 @@ impl S3Medium {
         let url = options.s3_endpoint.as_deref().filter(|url| !url.is_empty());
         let url =
             url.with_context(|| format!("s3://{location} needs the URL of its store: pass `--s3-endpoint URL`"))?;
-        let parsed = parse_url(url)?;
+        let parsed = parse_http_url(url)?;
         ensure!(
             parsed.username().is_empty() && parsed.password().is_none(),
             "`--s3-endpoint` must not include credentials"
@@ -53,7 +53,7 @@ impl S3Medium {
             bail!("set CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY to the keys of the store at {url}");
         };
         let connection = ConnectOptions { ca: options.s3_ca.clone(), timeout: None };
-        let store = cairn_cli_common::store::connect(url, &connection, credentials, options.s3_region.clone())?;
+        let store = cairn_cli_common::store::create_client(url, &connection, credentials, options.s3_region.clone())?;
         Ok(Self {
             store: store.with_session_token(variable("CAIRN_BACKUP_SESSION_TOKEN")),
             url: parsed,
@@ -65,8 +65,8 @@ impl S3Medium {
     /// Like [`Self::new`], with the URL and the credentials of an alias.
     pub fn from_alias(name: &str, location: &str, options: &RepositoryOptions) -> Result<Self> {
         let (bucket, prefix) = split_bucket_and_prefix(location)?;
-        let alias = alias::find(name)?;
-        let url = parse_url(&alias.url)?;
+        let alias = alias::load_by_name(name)?;
+        let url = parse_http_url(&alias.url)?;
         let keys = alias.resolve_credentials()?;
         ensure!(
             url.username().is_empty() && url.password().is_none(),
@@ -74,7 +74,7 @@ impl S3Medium {
         );
         let connection = ConnectOptions { ca: options.s3_ca.clone().or(alias.ca), timeout: None };
         let region = alias.region.unwrap_or_else(|| options.s3_region.clone());
-        let store = cairn_cli_common::store::connect(&alias.url, &connection, keys.pair, region)?;
+        let store = cairn_cli_common::store::create_client(&alias.url, &connection, keys.pair, region)?;
         Ok(Self { store: store.with_session_token(keys.session_token), url, bucket, prefix })
     }
 
@@ -82,13 +82,13 @@ impl S3Medium {
         format!("{}/{}/{}", self.url.as_str().trim_end_matches('/'), self.bucket, self.prefix)
     }
 
-    pub async fn hosting_cluster(&self) -> Result<Option<String>> {
+    pub async fn fetch_hosting_cluster_id(&self) -> Result<Option<String>> {
         // Every backup lists the locks, so its keys may.
         let prefix = self.object_key(LOCKS_DIR) + "/";
         let query = vec![("delimiter", "/".to_owned()), ("list-type", "2".to_owned()), ("prefix", prefix)];
         let mut request = RemoteRequest { query, ..self.build_request(Method::GET, "") };
         request.headers.insert(CLUSTER_HEADER, HeaderValue::from_static("true"));
-        let response = self.store.send(&request, b"").await?;
+        let response = self.store.send_with_retries(&request, b"").await?;
         Ok(response.headers().get(CLUSTER_HEADER).and_then(|id| id.to_str().ok()).map(str::to_owned))
     }
 
@@ -100,7 +100,7 @@ impl S3Medium {
         RemoteRequest { method, bucket: &self.bucket, key, ..RemoteRequest::default() }
     }
 
-    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
+    pub async fn read_up_to(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
         match self.download(&self.build_request(Method::GET, &self.object_key(name)), limit).await {
             Err(error) if s3_error_code(&error) == Some("NoSuchKey") => Ok(None),
             result => result.map(Some),
@@ -108,7 +108,7 @@ impl S3Medium {
     }
 
     pub async fn exists(&self, name: &str) -> Result<bool> {
-        match self.store.send(&self.build_request(Method::HEAD, &self.object_key(name)), b"").await {
+        match self.store.send_with_retries(&self.build_request(Method::HEAD, &self.object_key(name)), b"").await {
             Err(error) if error_status(&error) == Some(StatusCode::NOT_FOUND) => Ok(false),
             result => result.map(|_| true),
         }
@@ -116,11 +116,11 @@ impl S3Medium {
 
     async fn download(&self, request: &RemoteRequest<'_>, limit: usize) -> Result<Vec<u8>> {
         for _ in 1..MAX_READ_ATTEMPTS {
-            if let Ok(bytes) = read_body(self.store.send(request, b"").await?, limit).await {
+            if let Ok(bytes) = read_body_truncated(self.store.send_with_retries(request, b"").await?, limit).await {
                 return Ok(bytes);
             }
         }
-        read_body(self.store.send(request, b"").await?, limit).await
+        read_body_truncated(self.store.send_with_retries(request, b"").await?, limit).await
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
@@ -152,7 +152,7 @@ impl S3Medium {
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {
-        match self.store.send(&self.build_request(Method::DELETE, &self.object_key(name)), b"").await {
+        match self.store.send_with_retries(&self.build_request(Method::DELETE, &self.object_key(name)), b"").await {
             Err(error) if s3_error_code(&error) == Some("NoSuchKey") => Ok(()),
             result => result.map(drop),
         }
@@ -198,7 +198,7 @@ fn split_bucket_and_prefix(location: &str) -> Result<(String, String)> {
     Ok((bucket, segments.map(|segment| format!("{segment}/")).collect()))
 }
 
-async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>> {
+async fn read_body_truncated(mut response: Response, limit: usize) -> Result<Vec<u8>> {
     let expected_len = response.content_length().and_then(|len| usize::try_from(len).ok()).unwrap_or(0);
     let mut bytes = Vec::with_capacity(expected_len.min(limit));
     while bytes.len() < limit
@@ -217,15 +217,15 @@ fn parse_page(document: &[u8], prefix: &str) -> Result<MediumPage> {
     let mut is_truncated = false;
     for_each_xml_child(document, "ListBucketResult", |element, reader| {
         match element {
-            "IsTruncated" => is_truncated = reader.read_text()?.trim() == "true",
-            "NextContinuationToken" => token = reader.read_text()?,
+            "IsTruncated" => is_truncated = reader.read_text_and_leave()?.trim() == "true",
+            "NextContinuationToken" => token = reader.read_text_and_leave()?,
             "Contents" | "CommonPrefixes" => {
                 let [mut key, mut size, mut modified] = <[String; 3]>::default();
-                while let Some(field) = reader.next_child()? {
+                while let Some(field) = reader.enter_next_child()? {
                     match field.as_str() {
-                        "Key" | "Prefix" => key = reader.read_text()?,
-                        "Size" => size = reader.read_text()?,
-                        "LastModified" => modified = reader.read_text()?,
+                        "Key" | "Prefix" => key = reader.read_text_and_leave()?,
+                        "Size" => size = reader.read_text_and_leave()?,
+                        "LastModified" => modified = reader.read_text_and_leave()?,
                         _ => reader.skip_element()?,
                     }
                 }

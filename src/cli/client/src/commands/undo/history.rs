@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::time::SystemTime;
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use cairn_cli_common::confirm::{confirm_async, format_count};
+use cairn_cli_common::confirm::{format_count, require_typed_yes_async};
 use cairn_cli_common::scope::{folder_prefix, is_folder};
 use cairn_gateway_admin_types::history::{DeletedKey, HistoryRestoreRequest, KeyStates, PastState};
 use cairn_gateway_admin_types::routes;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::period::UndoPeriod;
 use crate::commands::for_each_parallel;
-use crate::commands::recovery::undo_command;
+use crate::commands::recovery::undo_command_line;
 use crate::entry::split_folder_and_name;
 use crate::error::{NotFoundError, StoreErrorResponse};
 use crate::filter::PathGlob;
@@ -28,7 +28,7 @@ type DeletedKeyStream<'a> = LocalBoxStream<'a, Result<DeletedKey>>;
 /// Resolves `path` in the order of [`crate::listing::select_entries`]: as a folder, as a key, and as a glob.
 pub async fn undo(session: &ClientSession, path: &RemoteObject, recursive: bool, period: UndoPeriod) -> Result<()> {
     let folder = path.with_key(&folder_prefix(&path.key));
-    if recursive && undelete_all(session, path, list_deleted_keys(&folder), period).await? {
+    if recursive && undelete_keys_in_period(session, path, list_deleted_keys(&folder), period).await? {
         return Ok(());
     }
     if !is_folder(&path.key) {
@@ -41,7 +41,7 @@ pub async fn undo(session: &ClientSession, path: &RemoteObject, recursive: bool,
         }
     }
     if !session.options.no_glob
-        && undelete_all(session, path, list_deleted_matching_glob(path, recursive)?, period).await?
+        && undelete_keys_in_period(session, path, list_deleted_matching_glob(path, recursive)?, period).await?
     {
         return Ok(());
     }
@@ -76,7 +76,7 @@ pub async fn undelete_unversioned(
         let object = path.with_key(&deleted_key.key);
         let removed_at = parse_time(deleted_key.deleted.as_deref());
         // A key that has a delete marker was already handled with its versions.
-        if (removed_at.is_some() && !period.contains(removed_at)) || object.latest_version().await?.is_some() {
+        if (removed_at.is_some() && !period.contains(removed_at)) || object.fetch_latest_version().await?.is_some() {
             return anyhow::Ok(None);
         }
         if was_unversioned(&object, &deleted_key.point).await? {
@@ -88,7 +88,7 @@ pub async fn undelete_unversioned(
         Ok(None)
     };
     let unversioned_keys = stream::iter([first]).chain(keys).map_ok(check).try_buffered(session.parallelism());
-    undelete_all(session, path, unversioned_keys.try_filter_map(future::ok).boxed_local(), period).await?;
+    undelete_keys_in_period(session, path, unversioned_keys.try_filter_map(future::ok).boxed_local(), period).await?;
     if let Some(DeletedKey { key, point, .. }) = first_skipped.get() {
         session.out.warn(&format!(
             "history holds more removed objects, such as {key} at {point}, whose versions may have been removed on \
@@ -102,7 +102,7 @@ pub async fn undelete_unversioned(
 /// Returns whether the object is known to have had no version ID at a point in history.
 pub async fn was_unversioned(object: &RemoteObject, point: &str) -> Result<bool> {
     let past = RemoteObject { bucket: format!("{}_at_{point}", object.bucket), ..object.clone() };
-    match past.latest_version().await {
+    match past.fetch_latest_version().await {
         Err(error) if is_unsupported_or_denied(&error) => Ok(false),
         result => Ok(result?.is_some_and(|version| version.is_null_version())),
     }
@@ -144,8 +144,9 @@ fn list_deleted_keys(folder: &RemoteObject) -> DeletedKeyStream<'static> {
         let page = folder.store.call_history_api(call.with_optional_query("start", start.as_ref())).await;
         let page = page.with_context(|| format!("cannot list the history of {folder}"))?;
         ensure!(page.next.is_none() || page.next != start, "the listing of deleted keys does not advance");
-        let decrypt_key =
-            |deleted_key: DeletedKey| Some(DeletedKey { key: folder.plain_key(&deleted_key.key)?, ..deleted_key });
+        let decrypt_key = |deleted_key: DeletedKey| {
+            Some(DeletedKey { key: folder.decrypt_key_name(&deleted_key.key)?, ..deleted_key })
+        };
         let keys: Vec<_> = page.keys.into_iter().filter_map(decrypt_key).collect();
         Ok(Some((stream::iter(keys).map(anyhow::Ok), (folder, page.next.map(Some)))))
     });
@@ -167,7 +168,7 @@ fn list_deleted_matching_glob(path: &RemoteObject, recursive: bool) -> Result<De
 }
 
 /// Restores the keys that were deleted in `period`. Returns false if `keys` is empty.
-async fn undelete_all(
+async fn undelete_keys_in_period(
     session: &ClientSession,
     bucket: &RemoteObject,
     mut keys: DeletedKeyStream<'_>,
@@ -225,7 +226,7 @@ pub async fn restore_previous_state(
     if let Some(current) = current.filter(|_| session.needs_confirmation()) {
         let [from, to] =
             [current, &past].map(|state| format!("{}, written {}", format_size(state.size), state.modified));
-        confirm_async(format!("This replaces {object} ({from}) with its state at {point} ({to}).")).await?;
+        require_typed_yes_async(format!("This replaces {object} ({from}) with its state at {point} ({to}).")).await?;
     }
     let is_restored =
         restore_key_to_point(session, object, &point, current.is_some()).await.with_context(|| object.to_string())?;
@@ -270,10 +271,10 @@ async fn restore_key_to_point(
     }
     let action = if overwrites { "restore" } else { "undelete" };
     let fields = json!({ "target": object.to_string(), "id": null, "point": point, "undo": undo });
-    session.out.print_change(action, &format!("{object} ({point})"), fields);
+    session.out.print_change_unless_quiet(action, &format!("{object} ({point})"), fields);
     if let Some(undo) = undo {
-        session.out.add_note(&format!("Saved the previous state as snapshot {undo}."));
-        session.out.add_note(&format!("To undo: {}", undo_command(session, object)));
+        session.out.add_exit_note(&format!("Saved the previous state as snapshot {undo}."));
+        session.out.add_exit_note(&format!("To undo: {}", undo_command_line(session, object)));
     }
     Ok(true)
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::history;
 use super::period::UndoPeriod;
 use crate::commands::for_each_parallel;
-use crate::commands::remove::{MAX_DELETE_BATCH, RemovalGuard, remove_entries};
+use crate::commands::remove::{MAX_DELETE_BATCH, RemovalGuard, remove_and_report_entries};
 use crate::entry::{ListedEntry, ListedEntryKind};
 use crate::error::NotFoundError;
 use crate::listing::{EntrySelection, EntryStream, SelectionQuery, SelectionShape, select_entries};
@@ -123,7 +123,7 @@ impl VersionedUndo<'_> {
         let (single_marker, others): (Vec<_>, Vec<_>) =
             batch.into_iter().partition(|stack| stack.marker_count == 1 && !stack.may_lack_version());
         let markers = stream::iter(single_marker).map(|stack| Ok(stack.top)).boxed_local();
-        Box::pin(remove_entries(self.session, folder, markers, RemovalGuard::None, "undelete")).await?;
+        Box::pin(remove_and_report_entries(self.session, folder, markers, RemovalGuard::None, "undelete")).await?;
         let undelete = |stack: VersionStack| async move {
             match Box::pin(self.undelete(folder, stack, false)).await {
                 Err(error) if error.is::<NotFoundError>() => self.session.out.warn(&error.to_string()),
@@ -167,7 +167,7 @@ impl VersionedUndo<'_> {
         if !self.session.options.dry_run {
             Box::pin(self.remove_markers(&target, &stack)).await?;
         }
-        self.report_change("undelete", &target, &stack.top.id.unwrap_or_default());
+        self.print_change("undelete", &target, &stack.top.id.unwrap_or_default());
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl VersionedUndo<'_> {
         let mut marker = RemoteObject { version: stack.top.id.clone(), ..target.clone() };
         for _ in 0..stack.marker_count {
             marker.delete(None).await.with_context(|| target.to_string())?;
-            let Some(latest) = target.latest_version().await? else { break };
+            let Some(latest) = target.fetch_latest_version().await? else { break };
             if latest.kind == ListedEntryKind::Object {
                 return Ok(());
             }
@@ -213,7 +213,7 @@ impl VersionedUndo<'_> {
             }
             anyhow::Ok(previous.version.unwrap_or_default())
         };
-        self.report_change("restore", target, &Box::pin(copy).await.with_context(|| target.to_string())?);
+        self.print_change("restore", target, &Box::pin(copy).await.with_context(|| target.to_string())?);
         Ok(())
     }
 
@@ -225,8 +225,8 @@ impl VersionedUndo<'_> {
         if self.has_history { Box::pin(history::states_if_newer_than(target, version_time)).await } else { Ok(None) }
     }
 
-    fn report_change(&self, action: &str, target: &RemoteObject, id: &str) {
-        self.session.out.print_change(
+    fn print_change(&self, action: &str, target: &RemoteObject, id: &str) {
+        self.session.out.print_change_unless_quiet(
             action,
             &format!("{target} ({id})"),
             json!({ "target": target.to_string(), "id": id }),

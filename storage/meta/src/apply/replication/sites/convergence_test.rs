@@ -168,7 +168,9 @@ impl<'a> TwoSiteModel<'a> {
                 site.set_lock(
                     key,
                     version,
-                    LockChange::Retention(requested.strengthen_copy(current_lock.retention).or(current_lock.retention)),
+                    LockChange::Retention(
+                        requested.stricter_retention_for_copy(current_lock.retention).or(current_lock.retention),
+                    ),
                 );
             }
             _ => {
@@ -177,7 +179,7 @@ impl<'a> TwoSiteModel<'a> {
                 self.supersessions.insert((number, expected.as_ref().map_or(0, |old| old[0])));
                 site.bucket
                     .0
-                    .run(Command::SetLabel {
+                    .apply_command(Command::SetLabel {
                         bucket: BUCKET,
                         key: key.into(),
                         version,

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::replication::{
     ReplicaProvenance, ReplicationChange, ReplicationCommand, ReplicationRule, ReplicationStatus, SendOutcome,
 };
 
-use super::super::testing::{TestSourceBucket, destination, labelled_put_command, report, rule};
+use super::super::testing::{TestSourceBucket, destination, labelled_put_command, new_send_report, rule};
 use super::testing::{PEER, TestSite, content_number, replicating_pair, version_lock};
 use crate::testing::{BUCKET, dump_records};
 
@@ -84,7 +84,7 @@ fn an_undated_change_of_an_old_replica_does_not_win_over_its_source() {
     let version = one.write("k", 1);
     let replica = ReplicaProvenance { origin: format!("{}/{version}", one.name), modified_ms: Some(one.bucket.0.now) };
     let command = two.put_command("k", 1, vec![(VersionLabel::Replication, replica.encode())]);
-    two.bucket.0.run(command).unwrap();
+    two.bucket.0.apply_command(command).unwrap();
     two.bucket.0.now += 1000;
     two.set_lock("k", two.versions("k")[0].version, LockChange::LegalHold(false));
     one.set_lock("k", version, LockChange::LegalHold(true));
@@ -97,7 +97,7 @@ fn a_version_that_belongs_between_two_of_one_log_entry_goes_beneath_both() {
     let [mut one, mut two] = replicating_pair();
     one.write("k", 2);
     let commands = [1, 3].map(|content| two.put_command("k", content, Vec::new()));
-    let envelopes = commands.map(|command| two.bucket.0.envelope(command));
+    let envelopes = commands.map(|command| two.bucket.0.next_envelope(command));
     two.bucket.0.apply(envelopes.into());
     one.send_entries(&mut two, 1, false);
     one.drain_queue(&mut two);
@@ -112,7 +112,7 @@ fn replicas_without_a_lineage_are_recognized_although_their_times_were_cut() {
         let origin = format!("{}/{}", one.name.clone(), one.write("k", number));
         let replica = ReplicaProvenance { origin, modified_ms: Some(one.bucket.0.now) };
         let command = two.put_command("k", number, vec![(VersionLabel::Replication, replica.encode())]);
-        two.bucket.0.run(command).unwrap();
+        two.bucket.0.apply_command(command).unwrap();
     }
     assert_eq!((one.differences(&two, "k"), two.differences(&one, "k")), (vec![], vec![]));
     one.drain_queue(&mut two);
@@ -184,7 +184,10 @@ fn omissions_end_with_their_version_or_with_a_clean_verification_that_saw_them()
     let skips = one.audit().skips;
     let refused = one.write("refused", 1);
     let entry = one.bucket.queue_entries(PEER).remove(0);
-    one.bucket.submit_reports(vec![report(&entry, SendOutcome::Refused { remote_version: None, has_content: false })]);
+    one.bucket.submit_reports(vec![new_send_report(
+        &entry,
+        SendOutcome::Refused { remote_version: None, has_content: false },
+    )]);
     assert_eq!(
         (one.bucket.status("refused", refused), one.bucket.queue_entries(PEER)),
         (Some(ReplicationStatus::Failed), vec![])
@@ -216,7 +219,7 @@ fn level_4_stores_no_lineage_and_no_audit() {
         "k",
         vec![(VersionLabel::Lineage, ReplicaArrival { modified_ms: 1, lineage: None }.encode())],
     );
-    assert_eq!(source.0.run(import), Err(Rejection::LevelTooLow));
+    assert_eq!(source.0.apply_command(import), Err(Rejection::LevelTooLow));
 }
 
 #[test]

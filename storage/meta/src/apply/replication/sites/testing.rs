@@ -15,7 +15,7 @@ use cairn_storage_api::meta::replication::{
 use cairn_storage_api::meta::{TypedQuery, queries};
 use cairn_storage_base::types::{ClusterLevel, UserId, VersionId};
 
-use super::super::testing::{TestSourceBucket, destination, labelled_put_command, report, rule};
+use super::super::testing::{TestSourceBucket, destination, labelled_put_command, new_send_report, rule};
 use crate::store::GroupStore;
 use crate::testing::{BUCKET, GroupRig, create_bucket_command, fresh_store};
 
@@ -48,16 +48,16 @@ impl TestSite {
     /// Creates a site without rules, or restores it from the frames of a backup.
     pub fn new(name: String, store: GroupStore, backup: Option<&[Vec<u8>]>) -> Self {
         let mut rig = GroupRig::from_store(store);
-        rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
         if let Some(frames) = backup {
             let frames = frames.iter().map(|frame| BackupCommand::Load { frame: Bytes::copy_from_slice(frame) });
             for step in [BackupCommand::BeginLoad].into_iter().chain(frames).chain([BackupCommand::FinishLoad]) {
-                rig.run(Command::Backup(Box::new(step))).unwrap();
+                rig.apply_command(Command::Backup(Box::new(step))).unwrap();
             }
             // The rig's counter starts again, and its ids must differ from those of the restored bodies.
             rig.next_id = SiteId::from_name(&name).0 >> 1;
         } else {
-            rig.run(create_bucket_command(BUCKET)).unwrap();
+            rig.apply_command(create_bucket_command(BUCKET)).unwrap();
             rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
             rig.set_setting(BucketSetting::ObjectLock, Some(b"{}")).unwrap();
         }
@@ -104,7 +104,9 @@ impl TestSite {
 
     pub fn write(&mut self, key: &str, content: u8) -> VersionId {
         let command = self.put_command(key, content, Vec::new());
-        let Ok(CommandOutcome::Version(record)) = self.bucket.0.run(command) else { panic!("the write failed") };
+        let Ok(CommandOutcome::Version(record)) = self.bucket.0.apply_command(command) else {
+            panic!("the write failed")
+        };
         record.version
     }
 
@@ -116,7 +118,10 @@ impl TestSite {
     }
 
     pub fn set_lock(&mut self, key: &str, version: VersionId, change: LockChange) {
-        self.bucket.0.run(Command::SetLock { bucket: BUCKET, key: key.into(), version, change, bypass: true }).unwrap();
+        self.bucket
+            .0
+            .apply_command(Command::SetLock { bucket: BUCKET, key: key.into(), version, change, bypass: true })
+            .unwrap();
     }
 
     /// Stores a copy of a version of the site `from`, as a replica or as an import.
@@ -140,7 +145,7 @@ impl TestSite {
         attributes.set_label(VersionLabel::Replication, replica.as_ref().map(ReplicaProvenance::encode));
         attributes.set_label(VersionLabel::Lineage, Some(arrival.encode()));
         let command = self.put_command(key, content_number(record), attributes.labels);
-        self.bucket.0.run(command).unwrap();
+        self.bucket.0.apply_command(command).unwrap();
     }
 
     /// Carries out the requests that a sender makes for one entry. The merges are sent whatever the copy's revisions
@@ -176,7 +181,9 @@ impl TestSite {
                 .unwrap();
         }
         let required = source_lineage.shared_retention(version_lock(record).retention);
-        if let Some(stronger) = required.and_then(|required| required.strengthen_copy(version_lock(&copy).retention)) {
+        if let Some(stronger) =
+            required.and_then(|required| required.stricter_retention_for_copy(version_lock(&copy).retention))
+        {
             self.set_lock(key, copy.version, LockChange::Retention(Some(stronger)));
         }
     }
@@ -187,7 +194,7 @@ impl TestSite {
         let mut reports = Vec::new();
         for entry in self.bucket.queue_page(PEER, None, limit).0 {
             let version = self.versions(&entry.id.key).into_iter().find(|record| record.version == entry.id.version);
-            reports.push(report(
+            reports.push(new_send_report(
                 &entry,
                 if version.is_some() { SendOutcome::Done { remote_version: None } } else { SendOutcome::Gone },
             ));
