@@ -56,8 +56,8 @@ FAULTS = [
     Fault(
         "unverified-move",
         "storage/repair/src/ranges/relocate/batch.rs",
-        "self.confirm_targets(complete).await;",
-        "if PLANTED { complete } else { self.confirm_targets(complete).await };",
+        "self.touch_and_verify_targets(complete).await;",
+        "if PLANTED { complete } else { self.touch_and_verify_targets(complete).await };",
         "deletion:",
     ),
     Fault(
@@ -78,8 +78,8 @@ FAULTS = [
     Fault(
         "no-fence",
         "storage/meta/src/apply/bodies.rs",
-        "if !self.load_rounds()?.accepts_commit_from(*round) {",
-        "if !self.load_rounds()?.accepts_commit_from(*round) && !PLANTED {",
+        "if !self.load_garbage_rounds()?.accepts_commit_from(*round) {",
+        "if !self.load_garbage_rounds()?.accepts_commit_from(*round) && !PLANTED {",
         "durability:|deletion:",
         ("--script commit-after-sweep", "--early"),
     ),
