@@ -21,12 +21,12 @@ fn every_header_listed_as_read_appears_in_the_code() {
             }
         }
     }
-    let (list, _) = HEADER_SUPPORT_SOURCE.split_once("const READ:").unwrap().1.split_once("];").unwrap();
+    let (list, _) = HEADER_SUPPORT_SOURCE.split_once("const SUPPORTED_HEADERS:").unwrap().1.split_once("];").unwrap();
     let listed_headers: Vec<_> = list.split('"').skip(1).step_by(2).collect();
     assert!(listed_headers.contains(&"x-amz-acl"), "the list was not understood");
     let exempt_headers = ["x-amz-bucket-namespace", "x-amz-storage-class"];
     for name in listed_headers.iter().filter(|name| !exempt_headers.contains(name)) {
-        assert!(code.contains(&format!("\"{name}\"")), "{name} is listed in READ, but no code reads it");
+        assert!(code.contains(&format!("\"{name}\"")), "{name} is listed in SUPPORTED_HEADERS, but no code reads it");
     }
     for name in ["IF_MATCH", "IF_NONE_MATCH", "IF_MODIFIED_SINCE", "IF_UNMODIFIED_SINCE", "RANGE", "\"content-md5\""] {
         assert!(code.contains(name), "{name}");

@@ -123,6 +123,10 @@ impl ImportScanner {
 
     /// Reads a child module. `body` is its block or a semicolon.
     fn scan_module(&mut self, scope: &ModuleScope<'_>, name: &str, body: &SourceToken, path: Option<&str>) {
+        // The list of a crate's old names is not a layer: it refers to every module, and they re-export it.
+        if scope.module.is_empty() && name == "deprecated" {
+            return;
+        }
         if scope.module.is_empty() {
             self.top_level_modules.insert(name.to_owned());
         }

@@ -77,7 +77,7 @@ const LIST_BUCKET: &str = "s3:ListBucket";
 ///
 /// async fn operation(gateway: &Gateway, request: &GatewayRequest) {
 ///     let access: BucketAccess = gate::authorize_grants_request(gateway, request, "bucket").await.unwrap();
-///     let _ = BucketAccess::authorize;
+///     let _ = BucketAccess::load_and_authorize;
 /// }
 /// ```
 pub struct BucketAccess {

@@ -101,15 +101,6 @@ impl<'a> KeyTransfer<'a> {
         self.source.fetch_later_tags(&self.source_bucket, point, &entry.key, record).await
     }
 
-    /// Authorizes and adds one key.
-    ///
-    /// # Errors
-    /// `AccessDenied`, which names the missing permission; `InternalError` if the version's labels cannot be read.
-    #[deprecated(note = "use `add_all`, which also applies a Deny of the tags that the object got later")]
-    pub fn add(&mut self, difference: &VersionDifference) -> Result<(), S3Error> {
-        self.authorize_and_add(difference, &[])
-    }
-
     fn authorize_and_add(&mut self, difference: &VersionDifference, later_tags: &[TagSet]) -> Result<(), S3Error> {
         let VersionDifference { key, from, to } = difference;
         match to {
