@@ -84,13 +84,13 @@ const RENAMED_TARGETS: &[(&str, &str)] = &[
 
 /// Rewrites `RUST_LOG` directives so that they select the same messages as in earlier releases.
 fn with_current_targets(directives: &str) -> String {
-    let regrouped = with_targets_from(REGROUPED_TARGETS, &with_moved_targets(directives));
-    with_targets_from(RENAMED_TARGETS, &regrouped)
+    let regrouped = with_renamed_target_directives(REGROUPED_TARGETS, &with_moved_targets(directives));
+    with_renamed_target_directives(RENAMED_TARGETS, &regrouped)
 }
 
 /// Repeats each directive for the modules of `table` that it selected. A target selects by prefix, so it may name
 /// such a module, a module within it, or a parent that the module has left.
-fn with_targets_from(table: &[(&str, &str)], directives: &str) -> String {
+fn with_renamed_target_directives(table: &[(&str, &str)], directives: &str) -> String {
     let mut directives_by_target: Vec<(&str, &str)> = directives
         .split(',')
         .map(str::trim)
@@ -153,7 +153,7 @@ fn install_subscriber(format: LogFormat, default: &str) {
 /// Prints a server's message on standard output, after the lines logged so far. Waits only briefly for a blocked stream.
 pub async fn print_after_log(message: String) {
     flush().await;
-    log_output::write_to_stdout((message + "\n").as_bytes());
+    log_output::queue_for_stdout((message + "\n").as_bytes());
     flush().await;
 }
 

@@ -47,9 +47,9 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
-    image::own_server::register_running_server();
+    image::own_server::discover_and_set_container_server();
     cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::load_profile_keys);
-    let status = run(help::parse_arguments()).unwrap_or_else(|error| {
+    let status = run(help::parse_arguments_or_exit()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
         1
     });
@@ -58,7 +58,7 @@ fn main() {
 
 /// Runs the command and returns its exit status.
 fn run(arguments: CliArgs) -> Result<u8> {
-    image::privileges::drop_root_and_reexec(&arguments.command)?;
+    image::privileges::reexec_as_data_owner_if_in_image(&arguments.command)?;
     descriptors::raise_limit();
     // Some dependencies enable a second crypto provider, and rustls then does not pick a default.
     drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
@@ -94,16 +94,20 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         CliCommand::Server(server) if server.ephemeral => box_command(run_ephemeral_server(server)),
         CliCommand::Server(server) => {
             let directories = directories::expand_ranges(&server.directories)?;
-            box_command(serve::run_server(directories, load_server_settings(server, ProcessKind::Server)?, false))
+            box_command(serve::run_server(
+                directories,
+                load_server_settings_and_start_log(server, ProcessKind::Server)?,
+                false,
+            ))
         }
         CliCommand::Storage(node) => {
             let directories = directories::expand_ranges(&node.directories)?;
             box_command(serve::run_storage_node(
                 directories,
-                load_settings_and_log(node.settings, node.config, ProcessKind::Storage, &[])?,
+                load_settings_and_start_logging(node.settings, node.config, ProcessKind::Storage, &[])?,
             ))
         }
-        CliCommand::Gateway(gateway) => box_command(serve::run_gateway(load_settings_and_log(
+        CliCommand::Gateway(gateway) => box_command(serve::run_gateway(load_settings_and_start_logging(
             gateway.settings,
             gateway.config,
             ProcessKind::Gateway,
@@ -173,7 +177,7 @@ fn box_command(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFutu
 }
 
 /// Loads the settings of a server process and starts its log. `handled_variables` names `MINIO_*` variables not to warn about.
-fn load_settings_and_log(
+fn load_settings_and_start_logging(
     arguments: SettingArgs,
     file: Option<PathBuf>,
     role: ProcessKind,
@@ -186,7 +190,7 @@ fn load_settings_and_log(
 }
 
 /// Like [`start`], with the flags and variables that only `cairn server` has.
-fn load_server_settings(mut server: ServerArgs, role: ProcessKind) -> Result<ProcessSettings> {
+fn load_server_settings_and_start_log(mut server: ServerArgs, role: ProcessKind) -> Result<ProcessSettings> {
     if server.json {
         server.settings.log_format = Some(LogFormat::Json);
     }
@@ -195,7 +199,7 @@ fn load_server_settings(mut server: ServerArgs, role: ProcessKind) -> Result<Pro
     if server.directories == invocation::minio_volumes() {
         handled_variables.push(invocation::VOLUMES_VARIABLE);
     }
-    let mut settings = load_settings_and_log(server.settings, server.config, role, &handled_variables)?;
+    let mut settings = load_settings_and_start_logging(server.settings, server.config, role, &handled_variables)?;
     settings.startup.quiet = server.quiet || server.json;
     settings.compatibility.invoked_as_minio = invocation::is_invoked_as_minio();
     Ok(settings)
@@ -203,7 +207,7 @@ fn load_server_settings(mut server: ServerArgs, role: ProcessKind) -> Result<Pro
 
 /// Runs a server in a temporary directory, and removes the directory when the server stops or fails to start.
 async fn run_ephemeral_server(server: ServerArgs) -> Result<()> {
-    let settings = load_server_settings(server, ProcessKind::EphemeralServer)?;
+    let settings = load_server_settings_and_start_log(server, ProcessKind::EphemeralServer)?;
     ensure!(
         settings.join.is_empty(),
         "--ephemeral cannot be combined with join: the cluster would lose a disk at exit"

@@ -169,8 +169,8 @@ pub mod gate {
     #[deprecated(note = "renamed to `authorize_create_bucket`")]
     pub use crate::gate::authorize_create_bucket as admit_to_new_bucket;
 
-    #[deprecated(note = "renamed to `authorize_own_session`")]
-    pub use crate::gate::authorize_own_session as admit_to_session;
+    #[deprecated(note = "renamed to `check_own_session_not_denied`")]
+    pub use crate::gate::check_own_session_not_denied as admit_to_session;
 
     #[deprecated(note = "renamed to `authorize_copy_source`")]
     pub use crate::gate::authorize_copy_source as admit_to_source;
@@ -178,8 +178,8 @@ pub mod gate {
     #[deprecated(note = "renamed to `authorize_user_table_read`")]
     pub use crate::gate::authorize_user_table_read as admit_to_table;
 
-    #[deprecated(note = "renamed to `load_bucket_for_browser`")]
-    pub use crate::gate::load_bucket_for_browser as bucket_for_browsers;
+    #[deprecated(note = "renamed to `get_or_load_bucket_rate_limited`")]
+    pub use crate::gate::get_or_load_bucket_rate_limited as bucket_for_browsers;
 
     #[deprecated(note = "renamed to `is_transport_confidential`")]
     pub use crate::gate::is_transport_confidential as is_confidential;
@@ -208,6 +208,9 @@ pub mod gate {
 
         #[deprecated(note = "renamed to `request_tag_facts`")]
         pub use crate::gate::abac::request_tag_facts as of_request;
+
+        #[deprecated(note = "renamed to `check_bucket_tag_keys_distinct`")]
+        pub use crate::gate::abac::check_bucket_tag_keys_distinct as check_bucket_tags;
     }
 
     pub mod grants {
@@ -269,8 +272,8 @@ pub mod ops {
             #[deprecated(note = "renamed to `parse_encoding_type`")]
             pub use crate::ops::bucket::list::parse_encoding_type as encoding;
 
-            #[deprecated(note = "renamed to `parse_page_limit`")]
-            pub use crate::ops::bucket::list::parse_page_limit as max_entries;
+            #[deprecated(note = "renamed to `parse_capped_page_limit`")]
+            pub use crate::ops::bucket::list::parse_capped_page_limit as max_entries;
 
             #[deprecated(note = "renamed to `non_empty_param`")]
             pub use crate::ops::bucket::list::non_empty_param as non_empty;
@@ -299,17 +302,17 @@ pub mod ops {
             #[deprecated(note = "renamed to `serve_empty_configuration`")]
             pub use crate::ops::bucket::unsupported::serve_empty_configuration as empty;
 
-            #[deprecated(note = "renamed to `empty_configuration_list`")]
-            pub use crate::ops::bucket::unsupported::empty_configuration_list as empty_list;
+            #[deprecated(note = "renamed to `serve_empty_configuration_list`")]
+            pub use crate::ops::bucket::unsupported::serve_empty_configuration_list as empty_list;
 
-            #[deprecated(note = "renamed to `unset_configuration_error`")]
-            pub use crate::ops::bucket::unsupported::unset_configuration_error as missing;
+            #[deprecated(note = "renamed to `require_bucket_then_fail_with`")]
+            pub use crate::ops::bucket::unsupported::require_bucket_then_fail_with as missing;
 
             #[deprecated(note = "renamed to `get_request_payment`")]
             pub use crate::ops::bucket::unsupported::get_request_payment as owner_pays;
 
-            #[deprecated(note = "renamed to `put_request_payment`")]
-            pub use crate::ops::bucket::unsupported::put_request_payment as put_payer;
+            #[deprecated(note = "renamed to `accept_only_bucket_owner_payer`")]
+            pub use crate::ops::bucket::unsupported::accept_only_bucket_owner_payer as put_payer;
 
             #[deprecated(note = "renamed to `accept_suspended_acceleration`")]
             pub use crate::ops::bucket::unsupported::accept_suspended_acceleration as put_acceleration;
@@ -458,8 +461,8 @@ pub mod sse {
     #[deprecated(note = "renamed to `VaultTokenSource`")]
     pub use crate::sse::VaultTokenSource as Token;
 
-    #[deprecated(note = "renamed to `original_request_headers`")]
-    pub use crate::sse::original_request_headers as as_asked;
+    #[deprecated(note = "renamed to `rebuild_encryption_headers`")]
+    pub use crate::sse::rebuild_encryption_headers as as_asked;
 
     #[deprecated(note = "renamed to `encryption_changed_error`")]
     pub use crate::sse::encryption_changed_error as changed;
@@ -497,14 +500,14 @@ pub mod sse {
     #[deprecated(note = "renamed to `unsupported_header_error`")]
     pub use crate::sse::unsupported_header_error as not_here;
 
-    #[deprecated(note = "renamed to `data_key_for_stored_parts`")]
-    pub use crate::sse::data_key_for_stored_parts as of_parts;
+    #[deprecated(note = "renamed to `unseal_key_for_stored_parts`")]
+    pub use crate::sse::unseal_key_for_stored_parts as of_parts;
 
-    #[deprecated(note = "renamed to `data_key_for_new_part`")]
-    pub use crate::sse::data_key_for_new_part as of_upload;
+    #[deprecated(note = "renamed to `authorize_part_and_unseal_key`")]
+    pub use crate::sse::authorize_part_and_unseal_key as of_upload;
 
-    #[deprecated(note = "renamed to `unseal_key_and_metadata`")]
-    pub use crate::sse::unseal_key_and_metadata as open;
+    #[deprecated(note = "renamed to `authorize_and_decrypt_object`")]
+    pub use crate::sse::authorize_and_decrypt_object as open;
 
     #[deprecated(note = "renamed to `decrypt_or_clear_checksum`")]
     pub use crate::sse::decrypt_or_clear_checksum as open_checksum;
@@ -593,8 +596,8 @@ pub mod auth {
     #[deprecated(note = "renamed to `SignatureRules`")]
     pub type Rules = crate::auth::SignatureRules;
 
-    #[deprecated(note = "renamed to `parse_authentication`")]
-    pub use crate::auth::parse_authentication as parse;
+    #[deprecated(note = "renamed to `parse_and_precheck_auth`")]
+    pub use crate::auth::parse_and_precheck_auth as parse;
 
     #[deprecated(note = "renamed to `derive_signing_key`")]
     pub use crate::auth::derive_signing_key as signing_key;
@@ -876,6 +879,9 @@ pub mod xml {
 
     #[deprecated(note = "renamed to `website_to_xml`")]
     pub use crate::xml::website_to_xml as write_website;
+
+    #[deprecated(note = "renamed to `resource_tags_to_xml`")]
+    pub use crate::xml::resource_tags_to_xml as write_resource_tags;
 }
 
 pub mod admin {

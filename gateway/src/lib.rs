@@ -76,9 +76,9 @@ pub mod gate {
         authorize_assume_role, authorize_bucket_listener, authorize_copy_source, authorize_create_bucket,
         authorize_delivery_target, authorize_event_object, authorize_federation_token, authorize_global_listener,
         authorize_grants_request, authorize_iam_action, authorize_list_buckets, authorize_listed_object,
-        authorize_minio_admin_call, authorize_own_session, authorize_root_only, authorize_user_table_read,
-        explain_access, is_known_condition_key, is_known_trust_policy_key, is_transport_confidential,
-        load_bucket_for_browser, simulate_caller_policies,
+        authorize_minio_admin_call, authorize_root_only, authorize_user_table_read, check_own_session_not_denied,
+        explain_access, get_or_load_bucket_rate_limited, is_known_condition_key, is_known_trust_policy_key,
+        is_transport_confidential, simulate_caller_policies,
     };
     pub use cairn_gateway_core::identity::{
         ACCOUNT_ID, CachedRole, Caller, CallerIdentity, CallerSession, IdentityPolicies, NO_OWN_BUCKETS_KEY_PREFIX,
@@ -177,15 +177,15 @@ pub mod ops {
                 ListParams, ObjectListPage, OwnerNames, effective_encoding, non_empty_param, parse_encoding_type,
                 write_version_fields,
             };
-            pub use cairn_gateway_protocol::params::{MAX_KEYS, parse_page_limit};
+            pub use cairn_gateway_protocol::params::{MAX_KEYS, parse_capped_page_limit};
 
             pub use crate::deprecated::ops::bucket::list::*;
         }
 
         pub mod unsupported {
             pub use cairn_gateway_ops::bucket::unsupported::{
-                accept_suspended_acceleration, empty_configuration_list, get_request_payment, put_request_payment,
-                serve_empty_configuration, unset_configuration_error,
+                accept_only_bucket_owner_payer, accept_suspended_acceleration, get_request_payment,
+                require_bucket_then_fail_with, serve_empty_configuration, serve_empty_configuration_list,
             };
 
             pub use crate::deprecated::ops::bucket::unsupported::*;
@@ -344,15 +344,15 @@ pub mod server {
 pub mod sse {
     pub use cairn_gateway_core::encryption::{
         BucketEncryption, CustomerKey, DefaultEncryptionKind, KeyService, KmsKeys, RequestedEncryption,
-        VaultTokenSource, insert_encryption_headers, original_request_headers, unsupported_header_error,
+        VaultTokenSource, insert_encryption_headers, rebuild_encryption_headers, unsupported_header_error,
         validate_kms_key_id,
     };
     pub use cairn_gateway_sse::{
-        AnnotationEncryption, DecryptedObject, ObjectEncryption, ResealedBucketKeys, check_append_encryption,
-        data_key_for_new_part, data_key_for_stored_parts, decrypt_or_clear_checksum, encrypt_attributes_if_enabled,
-        encrypt_checksum_if_keyed, encryption_changed_error, insert_annotation_headers, insert_new_object_headers,
-        is_encryption_current, is_encryption_requested, noop_if_encryption_changed, reseal_keys_of_bucket,
-        reseal_with_kms_key, unseal_key_and_metadata,
+        AnnotationEncryption, DecryptedObject, ObjectEncryption, ResealedBucketKeys, authorize_and_decrypt_object,
+        authorize_part_and_unseal_key, check_append_encryption, decrypt_or_clear_checksum,
+        encrypt_attributes_if_enabled, encrypt_checksum_if_keyed, encryption_changed_error, insert_annotation_headers,
+        insert_new_object_headers, is_encryption_current, is_encryption_requested, noop_if_encryption_changed,
+        reseal_keys_of_bucket, reseal_with_kms_key, unseal_key_for_stored_parts,
     };
 
     pub use crate::deprecated::sse::*;
@@ -376,9 +376,9 @@ pub mod xml {
         acl_to_xml, check_depth, cors_to_xml, error_document, format_http_date, format_iso_8601, invalid_element_error,
         is_xml_representable, lifecycle_to_xml, malformed_because, malformed_xml, notification_to_xml, parse_cors_xml,
         parse_lifecycle_xml, parse_notification_xml, parse_tagging_xml, parse_versioning_xml, parse_website_xml,
-        read_grants, read_object_ownership, read_public_access_block, read_resource_tags, set_once, tagging_to_xml,
-        too_many_elements_error, trim_xml_whitespace, validate_event_name, website_to_xml, write_grants,
-        write_resource_tags,
+        read_grants, read_object_ownership, read_public_access_block, read_resource_tags, resource_tags_to_xml,
+        set_once, tagging_to_xml, too_many_elements_error, trim_xml_whitespace, validate_event_name, website_to_xml,
+        write_grants,
     };
 
     pub use crate::deprecated::xml::*;

@@ -144,7 +144,8 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bo
             "Objects of group {group} that were deleted or overwritten after its last write may come back unreadable."
         );
     }
-    if let Err(error) = recovery.check_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes)) {
+    if let Err(error) = recovery.reject_unaccepted_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes))
+    {
         recovery.close_disks().await;
         return Err(error);
     }

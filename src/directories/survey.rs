@@ -47,14 +47,13 @@ pub fn classify_directory(path: &Path) -> DataDirContents {
         Ok(DirectoryContents::Missing | DirectoryContents::Empty) => DataDirContents::Unused { buckets: Vec::new() },
         Ok(DirectoryContents::Disk(identity)) if !identity.formed => DataDirContents::Unformed,
         Ok(_) => DataDirContents::Other,
-        Err(_) => {
-            bucket_directories(path).map_or(DataDirContents::Other, |buckets| DataDirContents::Unused { buckets })
-        }
+        Err(_) => bucket_names_if_only_empty_dirs(path)
+            .map_or(DataDirContents::Other, |buckets| DataDirContents::Unused { buckets }),
     }
 }
 
 /// Returns the empty subdirectories with valid bucket names, or `None` if `path` holds anything else.
-fn bucket_directories(path: &Path) -> Option<Vec<String>> {
+fn bucket_names_if_only_empty_dirs(path: &Path) -> Option<Vec<String>> {
     let mut buckets = Vec::new();
     for entry in path.read_dir().ok()? {
         let entry = entry.ok()?;

@@ -27,7 +27,7 @@ pub fn build_command() -> Command {
 }
 
 /// Parses the arguments of this process. Exits after printing the help, the version or a usage error.
-pub fn parse_arguments() -> CliArgs {
+pub fn parse_arguments_or_exit() -> CliArgs {
     let mut command = build_command();
     let mut words = invocation::translate_minio_syntax(std::env::args_os().collect())
         .unwrap_or_else(|error| clap::Error::raw(ErrorKind::InvalidSubcommand, format!("{error}\n")).exit());

@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 static LOCKED_RECORD: OnceLock<Option<(File, String)>> = OnceLock::new();
 
 /// Records the health URL of this process, which listens on `address`. Does nothing outside the image.
-pub fn write_health_url_file(scheme: &str, address: SocketAddr, path: &str) {
+pub fn record_health_url_if_in_image(scheme: &str, address: SocketAddr, path: &str) {
     if !super::runs_in_image() {
         return;
     }
@@ -85,7 +85,7 @@ pub async fn run(
 }
 
 fn default_url() -> String {
-    let choice = endpoint::choose_from_environment(CommandKind::Health);
+    let choice = endpoint::choose_endpoint_from_env(CommandKind::Health);
     endpoint::print_notice_once(choice.notice.as_deref());
     choice.url.unwrap_or_default() + READY_PATH
 }

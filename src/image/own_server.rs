@@ -31,7 +31,7 @@ struct ContainerServerRecord {
 }
 
 /// Records this server, until the returned file is closed. Does nothing outside the image, or in a second server.
-pub fn write_server_record(directories: &[PathBuf], certificate: Option<PathBuf>) -> Option<File> {
+pub fn record_server_if_in_image(directories: &[PathBuf], certificate: Option<PathBuf>) -> Option<File> {
     let url = super::health::recorded_origin()?.to_owned();
     let directories = directories.iter().filter_map(|path| std::path::absolute(path).ok()).collect();
     let record = ContainerServerRecord { url, directories, certificate };
@@ -49,7 +49,7 @@ fn write_locked_record(directory: &str, record: &ContainerServerRecord) -> Resul
 }
 
 /// Makes the container's running server known to the admin commands. Must precede parsing, which sets their endpoint.
-pub fn register_running_server() {
+pub fn discover_and_set_container_server() {
     let live_record =
         super::runs_in_image().then(|| RECORD_DIRECTORIES.into_iter().find_map(read_live_record)).flatten();
     let Some((ContainerServerRecord { url, directories, certificate }, user)) = live_record else { return };

@@ -32,7 +32,7 @@ const CAP_NET_BIND_SERVICE: u64 = 1 << 10;
 ///
 /// # Errors
 /// The container must change its user, but is not allowed to.
-pub fn drop_root_and_reexec(command: &CliCommand) -> Result<()> {
+pub fn reexec_as_data_owner_if_in_image(command: &CliCommand) -> Result<()> {
     if !(super::runs_in_image() && geteuid().is_root() && getegid().as_raw() == IMAGE_USER_ID) {
         return Ok(());
     }
@@ -71,9 +71,10 @@ pub fn drop_root_and_reexec(command: &CliCommand) -> Result<()> {
         }
         return Ok(());
     }
-    let mut results = survey::map_with_timeout(directories, move |path| prepare_data_dir(path, is_new, user, group));
+    let mut results =
+        survey::map_with_timeout(directories, move |path| create_or_chown_unused_dir(path, is_new, user, group));
     results.extend(survey::map_with_timeout(&metadata_directories, move |path| {
-        prepare_data_dir(path, false, user, group)
+        create_or_chown_unused_dir(path, false, user, group)
     }));
     for (path, result) in directories.iter().chain(&metadata_directories).zip(results) {
         // The directory may be writable anyway, as on NFS. The command reports it if not.
@@ -85,7 +86,7 @@ pub fn drop_root_and_reexec(command: &CliCommand) -> Result<()> {
         && let Some(destination) = backup.destination()
     {
         // The backup reports a destination that it cannot write to.
-        drop(prepare_backup_volume(Path::new(destination), user, group));
+        drop(chown_empty_backup_volume(Path::new(destination), user, group));
     }
     // The engine gives its pipes to the initial user, and `--audit-file /dev/stdout` reopens one.
     for stream in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
@@ -133,7 +134,7 @@ fn command_directories(command: &CliCommand) -> (&[PathBuf], Vec<PathBuf>) {
 
 /// Makes a directory without data writable for `user`. A missing directory is created only for a new node, because
 /// otherwise it is a disk that was not mounted.
-fn prepare_data_dir(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<()> {
+fn create_or_chown_unused_dir(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<()> {
     if is_new {
         // New parents belong to the user too, who may keep a log or another disk in them.
         let is_missing = |path: &&Path| path.file_name().is_some() && matches!(path.try_exists(), Ok(false));
@@ -151,7 +152,7 @@ fn prepare_data_dir(path: &Path, is_new: bool, user: u32, group: u32) -> std::io
 
 /// Gives `user` the empty volume that is, or will contain, `destination`. The container's own file system stays
 /// unwritable, because a backup there would disappear with the container.
-fn prepare_backup_volume(destination: &Path, user: u32, group: u32) -> std::io::Result<()> {
+fn chown_empty_backup_volume(destination: &Path, user: u32, group: u32) -> std::io::Result<()> {
     let Some(path) = destination.ancestors().find(|path| path.exists()) else { return Ok(()) };
     let metadata = path.symlink_metadata()?;
     let is_mounted = metadata.is_dir() && metadata.dev() != path.join("..").metadata()?.dev();

@@ -79,7 +79,7 @@ async fn monitor_and_resize_caches(total: usize) {
     loop {
         let usage = memory::usage_by_part();
         used_gauges.iter().zip(usage).for_each(|(gauge, bytes)| gauge.set(bytes as f64));
-        memory::shrink_caches_for_uploads(usage[MemoryPart::Uploads as usize]);
+        memory::resize_caches_for_uploads(usage[MemoryPart::Uploads as usize]);
         let resident = host::resident_bytes();
         if let Some(resident) = resident {
             gauge!("cairn_memory_resident_bytes").set(resident as f64);

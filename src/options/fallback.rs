@@ -88,7 +88,7 @@ pub fn log_minio_variables(used: &[FallbackVariable], mut ignored: Vec<String>, 
 
 impl SettingArgs {
     /// Returns whether one of the settings that have a fallback variable is set.
-    pub(super) fn is_set(&self, setting: &str) -> bool {
+    pub(super) fn overrides_fallback_for(&self, setting: &str) -> bool {
         match setting {
             "listen" => self.listen.is_some(),
             "console_address" => self.console.has_address(),
@@ -138,7 +138,10 @@ mod tests {
         for &(variable, setting, convert) in FALLBACK_VARIABLES {
             let parse = |text: &str| Table::from_iter([(setting.to_owned(), convert(text).ok()?)]).try_into().ok();
             let args: SettingArgs = [":1", "on", "1h"].into_iter().find_map(parse).expect(setting);
-            assert!(args.is_set(setting) && !SettingArgs::default().is_set(setting), "{setting}");
+            assert!(
+                args.overrides_fallback_for(setting) && !SettingArgs::default().overrides_fallback_for(setting),
+                "{setting}"
+            );
             assert!(page.contains(&format!("`{variable}`")), "{variable}");
         }
     }

@@ -247,7 +247,7 @@ impl SettingArgs {
             Some(path) => self.or(Self::from_file(path)?),
             None => self,
         };
-        let fallbacks = fallback::read_variables(|setting| merged.is_set(setting))?;
+        let fallbacks = fallback::read_variables(|setting| merged.overrides_fallback_for(setting))?;
         let merged = fallbacks.iter().fold(merged, |merged, fallback| merged.or(fallback.args.clone()));
         Ok((merged.with_defaults_for(role).resolve()?, fallbacks))
     }

@@ -37,15 +37,15 @@ impl MinioFirstStart {
     ///
     /// # Errors
     /// Other root keys are invalid, or a bucket's directory cannot be renamed.
-    pub async fn detect_and_mark_buckets(directories: &[PathBuf], settings: &ProcessSettings) -> Result<Self> {
+    pub async fn detect_and_rename_bucket_dirs(directories: &[PathBuf], settings: &ProcessSettings) -> Result<Self> {
         if !(is_single_server(settings) && (image::runs_in_image() || invocation::is_invoked_as_minio())) {
             return Ok(Self::default());
         }
         let directories = directories.to_vec();
-        tokio::task::spawn_blocking(move || Self::inspect_and_mark(&directories)).await?
+        tokio::task::spawn_blocking(move || Self::inspect_and_rename_bucket_dirs(&directories)).await?
     }
 
-    fn inspect_and_mark(directories: &[PathBuf]) -> Result<Self> {
+    fn inspect_and_rename_bucket_dirs(directories: &[PathBuf]) -> Result<Self> {
         let contents = survey::map_with_timeout(directories, survey::classify_directory);
         let is_new = are_all_new(&contents);
         let needs_keys = is_new && image::runs_in_image() && credentials::root_keys_from_env()?.is_none();
@@ -112,7 +112,10 @@ impl PathStyleServerUrl {
 
     /// Adds the host to the S3 domains if this server is new or did so before, and returns the URL if so. Call it
     /// before the node starts.
-    pub async fn adopt_as_domain(directories: &[PathBuf], settings: &mut ProcessSettings) -> Result<Option<Self>> {
+    pub async fn adopt_as_domain_or_warn(
+        directories: &[PathBuf],
+        settings: &mut ProcessSettings,
+    ) -> Result<Option<Self>> {
         let Some(url) = Self::from_settings(settings) else { return Ok(None) };
         let host = url.host.clone();
         let directories = directories.to_vec();

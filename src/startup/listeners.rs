@@ -23,7 +23,7 @@ pub async fn bind(settings: &ProcessSettings) -> Result<(ServerPorts, BannerEndp
         ConsolePort::Dedicated(address) => Some(bind(address, "--console-address").await?),
         ConsolePort::Off | ConsolePort::SharedWithS3 => None,
     };
-    crate::image::health::write_health_url_file(url_scheme(settings), s3.local_addr()?, "/_cairn/health/ready");
+    crate::image::health::record_health_url_if_in_image(url_scheme(settings), s3.local_addr()?, "/_cairn/health/ready");
     let console_url = listener_url(settings, console.as_ref().unwrap_or(&s3).local_addr()?);
     let endpoints = BannerEndpoints {
         s3: listener_url(settings, s3.local_addr()?),

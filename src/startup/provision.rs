@@ -37,13 +37,17 @@ impl Provisioning {
         for name in buckets {
             declared.add_bucket(name).context("--bucket (CAIRN_BUCKETS)")?;
         }
-        declared.check_startup_access().context("--apply")?;
+        declared.check_policies_allow_startup().context("--apply")?;
         Ok(Some(Self(declared)))
     }
 
     /// Fails if a server without `--join` would create a cluster in `directories` that the state conflicts with.
-    pub async fn check_first_start(&self, directories: &[PathBuf], root: Option<&RootCredentials>) -> Result<()> {
-        match self.0.check_new_cluster(root.map(|root| root.access_key.as_str())) {
+    pub async fn reject_conflict_with_new_cluster(
+        &self,
+        directories: &[PathBuf],
+        root: Option<&RootCredentials>,
+    ) -> Result<()> {
+        match self.0.check_applies_to_new_cluster(root.map(|root| root.access_key.as_str())) {
             Err(conflict) if are_all_new(directories.to_vec()).await => Err(conflict.context("--apply")),
             _ => Ok(()),
         }

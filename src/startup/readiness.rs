@@ -57,9 +57,9 @@ pub async fn wait_for_cluster(client: &Client) {
 /// been loaded. With the wrong master key, the wait ends only if the secret keys are re-encrypted through another
 /// gateway.
 pub async fn wait_for_master_key(gateway: &Gateway) {
-    let Some(problem) = gateway.master_key_problem() else { return };
+    let Some(problem) = gateway.all_master_keys_missing_problem() else { return };
     crate::logging::print_after_log(format!("Cairn is not ready. {problem}")).await;
-    while gateway.master_key_problem().is_some() {
+    while gateway.all_master_keys_missing_problem().is_some() {
         tokio::time::sleep(FIRST_REPORT_DELAY).await;
     }
 }

@@ -47,7 +47,7 @@ impl WrongClusterWatch {
     }
 
     /// Resolves when the gateway must leave its cluster, or shutdown is requested.
-    pub fn restart_or_shutdown(&self, shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+    pub fn wait_for_restart_or_shutdown(&self, shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
         let restart_token = self.0.clone();
         async move { shutdown.run_until_requested(restart_token.cancelled()).await.unwrap_or(()) }.boxed()
     }
@@ -61,7 +61,7 @@ impl WrongClusterWatch {
     ///
     /// # Errors
     /// The binary cannot be executed.
-    pub fn restart_if_due(&self, shutdown: &ShutdownSignal) -> Result<()> {
+    pub fn reexec_if_restart_requested(&self, shutdown: &ShutdownSignal) -> Result<()> {
         if !self.0.is_cancelled() || shutdown.clone().wait_until_requested().now_or_never().is_some() {
             return Ok(());
         }

@@ -47,7 +47,11 @@ impl SelfSignedCertificate {
     ///
     /// # Errors
     /// No data directory is available, or there is no certificate and creating one fails.
-    pub fn load_or_create(directories: &[PathBuf], listen: SocketAddr, domains: &[String]) -> Result<Self> {
+    pub fn load_or_create_and_copy_to_dirs(
+        directories: &[PathBuf],
+        listen: SocketAddr,
+        domains: &[String],
+    ) -> Result<Self> {
         let mounted = directories.iter().filter(|directory| is_data_directory(directory));
         let candidates = mounted.map(|directory| Self::new(directory, listen, domains)).collect::<Result<Vec<_>>>()?;
         // A disk that was absent during a renewal has an outdated copy.
@@ -60,7 +64,7 @@ impl SelfSignedCertificate {
         });
         let best = best.context("no data directory is available to store the certificate")?;
         let self_signed = Self { directories: directories.to_vec(), ..best };
-        match self_signed.create_if_needed() {
+        match self_signed.create_or_renew_if_needed() {
             Err(error) if TlsCertificate::load(&self_signed.files).is_ok() => {
                 tracing::warn!(
                     error = format!("{error:#}"),
@@ -141,7 +145,7 @@ impl SelfSignedCertificate {
     /// # Errors
     /// The certificate cannot be generated or written, the disk is gone, or the existing files are invalid. Invalid
     /// files are not replaced, because they may be the operator's.
-    pub fn create_if_needed(&self) -> Result<()> {
+    pub fn create_or_renew_if_needed(&self) -> Result<()> {
         if self.is_saved_cert_still_usable() {
             return Ok(());
         }
@@ -163,7 +167,7 @@ impl SelfSignedCertificate {
         loop {
             tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
             let self_signed = self.clone();
-            let renew = move || self_signed.create_if_needed().map(|()| self_signed.copy_to_all_directories());
+            let renew = move || self_signed.create_or_renew_if_needed().map(|()| self_signed.copy_to_all_directories());
             if let Ok(Err(error)) = tokio::task::spawn_blocking(renew).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
@@ -279,7 +283,7 @@ mod tests {
         let dir = data_directory();
         let domains = ["localhost", "s3.example.com", "no host"].map(str::to_owned);
         let self_signed = SelfSignedCertificate::new(dir.path(), listen_address(), &domains).unwrap();
-        self_signed.create_if_needed().unwrap();
+        self_signed.create_or_renew_if_needed().unwrap();
         let mode = |file: &Path| fs::metadata(file).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&self_signed.files.key), mode(&self_signed.files.certificate)), (0o600, 0o644));
         let certificate = TlsCertificate::load(&self_signed.files).unwrap();
@@ -290,7 +294,7 @@ mod tests {
         }
         assert!(!certificate.covers_host("example.com") && !certificate.covers_host("192.0.2.8"));
         let text = fs::read(&self_signed.files.certificate).unwrap();
-        self_signed.create_if_needed().unwrap();
+        self_signed.create_or_renew_if_needed().unwrap();
         assert_eq!(fs::read(&self_signed.files.certificate).unwrap(), text, "a valid certificate is not replaced");
     }
 
@@ -298,24 +302,24 @@ mod tests {
     fn a_new_address_or_a_missing_file_renews_the_certificate() {
         let dir = data_directory();
         let self_signed = SelfSignedCertificate::new(dir.path(), listen_address(), &[]).unwrap();
-        self_signed.create_if_needed().unwrap();
+        self_signed.create_or_renew_if_needed().unwrap();
         let other = SelfSignedCertificate::new(dir.path(), "192.0.2.8:9000".parse().unwrap(), &[]).unwrap();
         assert!(!other.is_saved_cert_still_usable());
         let key = fs::read(&other.files.key).unwrap();
-        other.create_if_needed().unwrap();
+        other.create_or_renew_if_needed().unwrap();
         assert!(
             other.is_saved_cert_still_usable() && fs::read(&other.files.key).unwrap() == key,
             "the existing key is reused"
         );
         fs::remove_file(&other.files.certificate).unwrap();
-        other.create_if_needed().unwrap();
+        other.create_or_renew_if_needed().unwrap();
         assert!(
             other.is_saved_cert_still_usable(),
             "recovers from a crash between writing the key and the certificate"
         );
         fs::remove_file(&other.files.key).unwrap();
         assert!(!other.is_saved_cert_still_usable());
-        other.create_if_needed().unwrap();
+        other.create_or_renew_if_needed().unwrap();
         assert!(other.is_saved_cert_still_usable());
     }
 
@@ -333,7 +337,7 @@ mod tests {
         let all = "0.0.0.0:9000".parse().unwrap();
         let mut self_signed = SelfSignedCertificate::new(dir.path(), all, &[]).unwrap();
         self_signed.hosts.push("10.0.0.7".to_owned());
-        self_signed.create_if_needed().unwrap();
+        self_signed.create_or_renew_if_needed().unwrap();
         let certificate = TlsCertificate::load(&self_signed.files).unwrap();
         assert!(certificate.covers_host("10.0.0.7") && !certificate.covers_host("0.0.0.0"));
         for address in reachable_addresses(all.ip(), &super::interface_addresses()) {
@@ -354,11 +358,11 @@ mod tests {
         let paths = disks.each_ref().map(|disk| disk.path().to_owned());
         let certificates = || paths.each_ref().map(|path| fs::read(path.join(CERTIFICATE_FILE)).unwrap());
         let domains = ["s3.example.com".to_owned()];
-        SelfSignedCertificate::load_or_create(&paths, listen_address(), &[]).unwrap();
-        SelfSignedCertificate::load_or_create(&paths[1..], listen_address(), &domains).unwrap();
+        SelfSignedCertificate::load_or_create_and_copy_to_dirs(&paths, listen_address(), &[]).unwrap();
+        SelfSignedCertificate::load_or_create_and_copy_to_dirs(&paths[1..], listen_address(), &domains).unwrap();
         let [old, current] = certificates();
         assert_ne!(old, current);
-        SelfSignedCertificate::load_or_create(&paths, listen_address(), &domains).unwrap();
+        SelfSignedCertificate::load_or_create_and_copy_to_dirs(&paths, listen_address(), &domains).unwrap();
         assert_eq!(certificates(), [current.clone(), current]);
     }
 
@@ -367,23 +371,26 @@ mod tests {
         let unmounted_disk = tempfile::tempdir().unwrap();
         let mounted_disk = data_directory();
         let directories = [unmounted_disk.path().to_owned(), mounted_disk.path().to_owned()];
-        let self_signed = SelfSignedCertificate::load_or_create(&directories, listen_address(), &[]).unwrap();
+        let self_signed =
+            SelfSignedCertificate::load_or_create_and_copy_to_dirs(&directories, listen_address(), &[]).unwrap();
         assert_eq!(fs::read_dir(&unmounted_disk).unwrap().count(), 0);
         // The existing certificate is found regardless of the order of directories.
         let other = data_directory();
         let again = [other.path().to_owned(), mounted_disk.path().to_owned()];
         assert_eq!(
-            SelfSignedCertificate::load_or_create(&again, listen_address(), &[]).unwrap().files,
+            SelfSignedCertificate::load_or_create_and_copy_to_dirs(&again, listen_address(), &[]).unwrap().files,
             self_signed.files
         );
         // The disk disappears while the server runs.
         fs::remove_file(mounted_disk.path().join(IDENTITY_FILE)).unwrap();
         fs::remove_file(&self_signed.files.certificate).unwrap();
-        assert!(self_signed.create_if_needed().is_err() && !self_signed.files.certificate.exists());
-        assert!(SelfSignedCertificate::load_or_create(&directories, listen_address(), &[]).is_err());
-        let broken = SelfSignedCertificate::load_or_create(&[other.path().to_owned()], listen_address(), &[]).unwrap();
+        assert!(self_signed.create_or_renew_if_needed().is_err() && !self_signed.files.certificate.exists());
+        assert!(SelfSignedCertificate::load_or_create_and_copy_to_dirs(&directories, listen_address(), &[]).is_err());
+        let broken =
+            SelfSignedCertificate::load_or_create_and_copy_to_dirs(&[other.path().to_owned()], listen_address(), &[])
+                .unwrap();
         fs::write(&broken.files.key, "not a key").unwrap();
-        assert!(broken.create_if_needed().is_err());
+        assert!(broken.create_or_renew_if_needed().is_err());
         assert_eq!(fs::read(&broken.files.key).unwrap(), b"not a key");
     }
 }

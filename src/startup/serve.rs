@@ -35,7 +35,7 @@ use super::provision::Provisioning;
 use super::ready_file::ReadyFile;
 use super::rejoin::WrongClusterWatch;
 use super::self_signed::SelfSignedCertificate;
-use super::tls::{load_configured_tls, load_self_signed_tls, provisional_tls};
+use super::tls::{load_or_create_self_signed_tls, load_tls_files_or_set_up_acme, provisional_tls};
 use super::{banner, listeners, metrics, process, readiness};
 use crate::image::own_server;
 use crate::logging;
@@ -73,12 +73,12 @@ const LOADING_USERS_REASON: &str = "It is loading the users and buckets.";
 pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings, is_ephemeral: bool) -> Result<()> {
     let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
     let Some(first_start) =
-        shutdown.run_until_requested(MinioFirstStart::detect_and_mark_buckets(&directories, &settings)).await
+        shutdown.run_until_requested(MinioFirstStart::detect_and_rename_bucket_dirs(&directories, &settings)).await
     else {
         return Ok(());
     };
     let Some(adopted_url) =
-        shutdown.run_until_requested(PathStyleServerUrl::adopt_as_domain(&directories, &mut settings)).await
+        shutdown.run_until_requested(PathStyleServerUrl::adopt_as_domain_or_warn(&directories, &mut settings)).await
     else {
         return Ok(());
     };
@@ -88,13 +88,13 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &buckets)?;
     if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
         let root = credentials::root_keys_from_env()?.map(|root| root.credentials).or(first_start.root.clone());
-        provisioning.check_first_start(&directories, root.as_ref()).await?;
+        provisioning.reject_conflict_with_new_cluster(&directories, root.as_ref()).await?;
     }
     install_budgets(&settings, ProcessRoles { serves_s3: true, disks: directories.len() })?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::check_path_and_remove_stale).transpose()?;
-    let configured_tls = load_configured_tls(&settings).await?;
+    let configured_tls = load_tls_files_or_set_up_acme(&settings).await?;
     let audit = start_audit_log(&settings)?;
     let events = settings.events.load_targets()?;
     let named_keys = settings.kms.load()?;
@@ -110,8 +110,8 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
         _ => configured_tls.clone(),
     };
     let (startup, server_task) =
-        start_serving(listener, &settings, early_tls, shutdown.clone().wait_until_requested().boxed());
-    startup.report_startup_blocked(LOADING_KEYS_REASON);
+        start_serving_during_startup(listener, &settings, early_tls, shutdown.clone().wait_until_requested().boxed());
+    startup.report_blocked_and_shorten_hold(LOADING_KEYS_REASON);
     let Some(options) = shutdown.run_until_requested(build_node_options(directories.clone(), &settings)).await else {
         return Ok(());
     };
@@ -135,10 +135,10 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     }
     let (self_signed, tls) = match settings.tls {
         TlsCertificates::SelfSigned => {
-            match shutdown.run_until_requested(load_self_signed_tls(tls_directories, &settings)).await {
+            match shutdown.run_until_requested(load_or_create_self_signed_tls(tls_directories, &settings)).await {
                 Some(Ok((certificate, tls))) => (Some(certificate), Some(tls)),
                 none_or_failed => {
-                    shut_down_node(node).await;
+                    shut_down_node_with_timeout(node).await;
                     return none_or_failed.map_or(Ok(()), |result| result.map(drop));
                 }
             }
@@ -147,7 +147,8 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     };
     endpoints.certificate = self_signed.as_ref().map(|certificate| certificate.files.certificate.clone());
     let has_saved_keys = node.root_credentials().0.is_some() && matches!(credentials::root_keys_from_env(), Ok(None));
-    let _record = has_saved_keys.then(|| own_server::write_server_record(&directories, endpoints.certificate.clone()));
+    let _record =
+        has_saved_keys.then(|| own_server::record_server_if_in_image(&directories, endpoints.certificate.clone()));
     let (gateway, replication_sender) =
         build_gateway(node.client(), node.keyring(), &settings, audit.clone(), events, named_keys, links)?;
     // Report ready only after the banner is printed, because a script that waits for the health check and then reads
@@ -212,12 +213,12 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     replication_sender.shut_down(REPLICATION_DRAIN_TIMEOUT).await;
     gateway_handle.flush_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.shut_down(LOG_FLUSH_TIMEOUT).await;
-    shut_down_node(node).await;
+    shut_down_node_with_timeout(node).await;
     result
 }
 
 /// Starts responding on the S3 port, and returns the server's handle and its task, which ends after `stop`.
-fn start_serving(
+fn start_serving_during_startup(
     ports: ServerPorts,
     settings: &ProcessSettings,
     tls: Option<Arc<TlsTerminator>>,
@@ -234,7 +235,7 @@ fn start_serving(
 
 fn stage_observer(startup: StartupHandle) -> StartStageObserver {
     Arc::new(move |stage| match stage.may_wait_forever() {
-        true => startup.report_startup_blocked(stage.description()),
+        true => startup.report_blocked_and_shorten_hold(stage.description()),
         false => startup.report_startup_work(stage.description()),
     })
 }
@@ -289,13 +290,13 @@ pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettin
         return Ok(());
     };
     let node = node?;
-    crate::image::health::write_health_url_file("http", node.rpc_address(), "/v1/health");
+    crate::image::health::record_health_url_if_in_image("http", node.rpc_address(), "/v1/health");
     if shutdown.run_until_requested(readiness::wait_for_node(&node)).await.is_some() {
         let address = node.rpc_address();
         logging::print_after_log(format!("Cairn's storage node is ready. Its internal address is {address}.")).await;
     }
     shutdown.wait_until_requested().await;
-    shut_down_node(node).await;
+    shut_down_node_with_timeout(node).await;
     Ok(())
 }
 
@@ -322,7 +323,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     let root = root.map(|root| root.credentials);
     install_budgets(&settings, ProcessRoles { serves_s3: true, disks: 0 })?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
-    let tls = load_configured_tls(&settings).await?;
+    let tls = load_tls_files_or_set_up_acme(&settings).await?;
     let audit = start_audit_log(&settings)?;
     let events = settings.events.load_targets()?;
     let named_keys = settings.kms.load()?;
@@ -330,14 +331,18 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     let (listener, endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::check_path_and_remove_stale).transpose()?;
     let cluster_watch = WrongClusterWatch::default();
-    let (startup, server_task) =
-        start_serving(listener, &settings, tls.clone(), cluster_watch.restart_or_shutdown(shutdown.clone()).boxed());
-    startup.report_startup_blocked(LOADING_KEYS_REASON);
+    let (startup, server_task) = start_serving_during_startup(
+        listener,
+        &settings,
+        tls.clone(),
+        cluster_watch.wait_for_restart_or_shutdown(shutdown.clone()).boxed(),
+    );
+    startup.report_blocked_and_shorten_hold(LOADING_KEYS_REASON);
     let Some(master_keys) = shutdown.run_until_requested(settings.master_keys.load()).await else { return Ok(()) };
     startup.report_startup_work(DERIVING_KEYS_REASON);
     let keyring = master_keys?.with_cluster_keys(&secret)?;
     let credentials = ClusterCredentials::new(&secret, settings.rpc_settings.certificates.as_ref())?;
-    startup.report_startup_blocked(CONNECTING_REASON);
+    startup.report_blocked_and_shorten_hold(CONNECTING_REASON);
     let connecting = remote::connect_to_cluster(
         &settings.join,
         credentials.clone(),
@@ -372,7 +377,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     if let Some(url) = PathStyleServerUrl::from_settings(&settings) {
         url.warn_host_names_bucket();
     }
-    let announcement = match gateway.master_key_problem() {
+    let announcement = match gateway.all_master_keys_missing_problem() {
         Some(problem) => format!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
         None => format!("Cairn's gateway serves S3 at {}.", endpoints.s3),
     };
@@ -399,7 +404,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     replication_sender.shut_down(REPLICATION_DRAIN_TIMEOUT).await;
     gateway_handle.flush_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.shut_down(LOG_FLUSH_TIMEOUT).await;
-    cluster_watch.restart_if_due(&shutdown).and(result)
+    cluster_watch.reexec_if_restart_requested(&shutdown).and(result)
 }
 
 /// Validates the keys, tokens and certificates that startup would read, without opening a port or a disk.
@@ -408,7 +413,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
 /// The first error that startup would fail with.
 pub async fn check_settings(settings: &ProcessSettings) -> Result<()> {
     if matches!(settings.tls, TlsCertificates::Files(_)) {
-        load_configured_tls(settings).await?;
+        load_tls_files_or_set_up_acme(settings).await?;
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     settings.memory.plan_budget(ProcessRoles { serves_s3: true, disks: 1 }, DefaultMemoryBudget::uniform(0))?;
@@ -431,7 +436,7 @@ fn check_audit(destinations: &AuditDestinations) -> Result<()> {
     Ok(())
 }
 
-async fn shut_down_node(node: Node) {
+async fn shut_down_node_with_timeout(node: Node) {
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, node.shutdown()).await.is_err() {
         tracing::warn!("timed out waiting for the node to shut down; exiting anyway");
     }

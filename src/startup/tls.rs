@@ -15,7 +15,7 @@ use crate::options::{ProcessSettings, TlsCertificates};
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Loads the configured certificates or sets up ACME. An invalid file fails startup before any other work begins.
-pub(super) async fn load_configured_tls(settings: &ProcessSettings) -> Result<Option<Arc<TlsTerminator>>> {
+pub(super) async fn load_tls_files_or_set_up_acme(settings: &ProcessSettings) -> Result<Option<Arc<TlsTerminator>>> {
     match &settings.tls {
         TlsCertificates::Files(files) => {
             Ok(Some(TlsTerminator::load(files.clone(), &settings.tls_options).context("TLS")?))
@@ -42,7 +42,7 @@ pub(super) async fn provisional_tls(
 }
 
 /// Loads or creates the self-signed certificate. A hung disk delays this by at most `CERTIFICATE_TIMEOUT`.
-pub(super) async fn load_self_signed_tls(
+pub(super) async fn load_or_create_self_signed_tls(
     directories: Vec<PathBuf>,
     settings: &ProcessSettings,
 ) -> Result<(SelfSignedCertificate, Arc<TlsTerminator>)> {
@@ -50,7 +50,7 @@ pub(super) async fn load_self_signed_tls(
     let domains = [&settings.domains[..], &settings.website_domains].concat();
     let options = settings.tls_options.clone();
     let prepare = move || {
-        let certificate = SelfSignedCertificate::load_or_create(&directories, listen, &domains)?;
+        let certificate = SelfSignedCertificate::load_or_create_and_copy_to_dirs(&directories, listen, &domains)?;
         let tls = TlsTerminator::load(vec![certificate.files.clone()], &options)?;
         Ok((certificate, tls))
     };

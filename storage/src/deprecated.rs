@@ -180,14 +180,14 @@ pub mod cluster {
         #[deprecated(note = "renamed to `ClusterSecret`")]
         pub use crate::cluster::secret::ClusterSecret as Secret;
 
-        #[deprecated(note = "renamed to `load_or_create_cluster_secret`")]
-        pub use crate::cluster::secret::load_or_create_cluster_secret as cluster_secret;
+        #[deprecated(note = "renamed to `resolve_and_save_cluster_secret`")]
+        pub use crate::cluster::secret::resolve_and_save_cluster_secret as cluster_secret;
 
         #[deprecated(note = "renamed to `load_cluster_secret`")]
         pub use crate::cluster::secret::load_cluster_secret as kept_cluster_secret;
 
-        #[deprecated(note = "renamed to `resolve_root_credentials`")]
-        pub use crate::cluster::secret::resolve_root_credentials as root_credentials;
+        #[deprecated(note = "renamed to `resolve_and_save_root_credentials`")]
+        pub use crate::cluster::secret::resolve_and_save_root_credentials as root_credentials;
 
         #[deprecated(note = "renamed to `load_root_credentials`")]
         pub use crate::cluster::secret::load_root_credentials as saved_root_credentials;
@@ -996,11 +996,16 @@ pub mod client {
         #[deprecated(note = "renamed to `LevelSurvey`")]
         pub type Survey = crate::client::upgrade::LevelSurvey;
 
-        #[deprecated(note = "renamed to `finish_upgrade`")]
-        pub use crate::client::upgrade::finish_upgrade as finish;
+        #[deprecated(note = "renamed to `raise_cluster_to_newest_level`")]
+        pub use crate::client::upgrade::raise_cluster_to_newest_level as finish;
 
         #[deprecated(note = "renamed to `survey_levels`")]
         pub use crate::client::upgrade::survey_levels as survey;
+    }
+
+    pub mod blocks {
+        #[deprecated(note = "renamed to `read_blocks_from_any_source`")]
+        pub use crate::client::blocks::read_blocks_from_any_source as read_by_block;
     }
 }
 
@@ -1016,6 +1021,9 @@ pub mod descriptors {
 
     #[deprecated(note = "renamed to `reports_fd_exhaustion`")]
     pub use crate::descriptors::reports_fd_exhaustion as reports_exhaustion;
+
+    #[deprecated(note = "renamed to `probe_enough_fds_for_disk`")]
+    pub use crate::descriptors::probe_enough_fds_for_disk as check_free_for_disk;
 }
 
 pub mod durable {
@@ -1051,8 +1059,8 @@ pub mod memory {
     #[deprecated(note = "renamed to `is_at_max_pressure`")]
     pub use crate::memory::is_at_max_pressure as is_exhausted;
 
-    #[deprecated(note = "renamed to `shrink_caches_for_uploads`")]
-    pub use crate::memory::shrink_caches_for_uploads as lend;
+    #[deprecated(note = "renamed to `resize_caches_for_uploads`")]
+    pub use crate::memory::resize_caches_for_uploads as lend;
 
     #[deprecated(note = "renamed to `lendable_bytes`")]
     pub use crate::memory::lendable_bytes as lendable;

@@ -23,8 +23,7 @@ pub mod chunk {
 /// The cluster client: metadata groups and disks, local or remote.
 pub mod client {
     pub use cairn_storage_api::client::{
-        Client, ClusterDisks, DiskError, DiskService, MetaService, RepairService, ServiceError, blocks,
-        chunk_page_offset,
+        Client, ClusterDisks, DiskError, DiskService, MetaService, RepairService, ServiceError, chunk_page_offset,
     };
 
     pub use crate::deprecated::client::*;
@@ -32,7 +31,8 @@ pub mod client {
     /// `cairn upgrade`: surveys the levels of all nodes, and raises the cluster to the newest level.
     pub mod upgrade {
         pub use cairn_storage_api::client::upgrade::{
-            LevelSurvey, NodeLevelSurvey, OLD_GATEWAY_WINDOW, UpgradeError, finish_upgrade, survey_levels,
+            LevelSurvey, NodeLevelSurvey, OLD_GATEWAY_WINDOW, UpgradeError, raise_cluster_to_newest_level,
+            survey_levels,
         };
 
         pub use crate::deprecated::client::upgrade::*;
@@ -57,6 +57,13 @@ pub mod client {
 
             pub use crate::deprecated::client::remote::seeds::*;
         }
+    }
+
+    /// Reads a chunk block by block from several copies, none of which is intact.
+    pub mod blocks {
+        pub use cairn_storage_api::client::blocks::*;
+
+        pub use crate::deprecated::client::blocks::*;
     }
 }
 

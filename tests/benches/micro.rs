@@ -50,7 +50,7 @@ fn signed_request_verifier(
     headers.extend(signature_headers.unwrap());
     move || {
         let head = RequestHead { method: &method, raw_path, raw_query: "", headers: &headers, bucket_of_host: "" };
-        let ParsedAuth::Signed(request) = auth::parse_authentication(&head, &rules, NOW_MS).unwrap() else {
+        let ParsedAuth::Signed(request) = auth::parse_and_precheck_auth(&head, &rules, NOW_MS).unwrap() else {
             panic!("not signed")
         };
         request.verify("secret").unwrap()

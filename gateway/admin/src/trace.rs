@@ -68,7 +68,7 @@ pub async fn start_trace_stream(
     let viewer = TraceViewer { gateway, request, signer, key, subscription, protocol, last_authorized: Instant::now() };
     let lines = stream::unfold(Some(viewer), async |viewer| {
         let mut viewer = viewer?;
-        Some(match Box::pin(viewer.next_lines()).await {
+        Some(match Box::pin(viewer.await_lines_and_reauthorize()).await {
             Ok(lines) => (lines, Some(viewer)),
             Err(reason) => ((viewer.protocol.encode)(&TraceLine::End { reason }) + "\n", None),
         })
@@ -92,7 +92,7 @@ struct TraceViewer {
 
 impl TraceViewer {
     /// Returns the next lines, or the reason why the trace ends.
-    async fn next_lines(&mut self) -> Result<String, String> {
+    async fn await_lines_and_reauthorize(&mut self) -> Result<String, String> {
         let receive = timeout_at(self.last_authorized + REAUTHORIZE_INTERVAL, self.subscription.receive_batch());
         let received = self.gateway.listeners().closing.run_until_cancelled(receive).await;
         let requests = received.ok_or("the gateway is shutting down")?.unwrap_or_default();

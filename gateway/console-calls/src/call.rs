@@ -301,7 +301,7 @@ impl ConsoleRequest {
         respond: impl FnOnce(GatewayRequest) -> F,
     ) -> HandlerResult {
         let (trail, is_extra_entry) =
-            self.audit_trail_for_call(name, !matches!(call.method, Method::GET | Method::HEAD));
+            self.claim_audit_trail_for_call(name, !matches!(call.method, Method::GET | Method::HEAD));
         trail.record_target(&call.method, &call.target);
         trail.record_operation(name);
         let result = Box::pin(respond(GatewayRequest { trail: trail.clone(), ..self.build_request(call) })).await;
@@ -314,7 +314,7 @@ impl ConsoleRequest {
     /// Returns the audit trail for a call, and whether that trail is an additional log entry. The console request's own
     /// entry reports the first change, or else the last read. Each further change gets its own entry; reads after a
     /// change get none.
-    fn audit_trail_for_call(&self, name: &'static str, is_change: bool) -> (AuditTrail, bool) {
+    fn claim_audit_trail_for_call(&self, name: &'static str, is_change: bool) -> (AuditTrail, bool) {
         let mut audited_operation = self.audited_operation.lock();
         match (audited_operation.is_change, is_change) {
             (false, _) => {
@@ -361,7 +361,7 @@ impl ConsoleRequest {
         }
         let call = iam::parse_call(&iam::IAM, &form)?;
         let is_change = !["Get", "List"].iter().any(|prefix| action.starts_with(prefix));
-        let (trail, is_extra_entry) = self.audit_trail_for_call(call.action_name(), is_change);
+        let (trail, is_extra_entry) = self.claim_audit_trail_for_call(call.action_name(), is_change);
         let request = GatewayRequest { trail: trail.clone(), ..self.build_request(S3Call::new(Method::POST, "", "")) };
         let signer = self.login.build_signer_credentials(&self.gateway)?;
         let result = Box::pin(iam::handle_call(&self.gateway, &call, &request, Some(&signer))).await;
@@ -378,7 +378,7 @@ impl ConsoleRequest {
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
     pub async fn call_api<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R, S3Error> {
-        decode_api_response(&self.read_response_body(self.dispatch_api(call.request).await).await?)
+        decode_api_response(&self.reserve_memory_and_read_body(self.dispatch_api(call.request).await).await?)
     }
 
     #[inline(never)]
@@ -397,16 +397,17 @@ impl ConsoleRequest {
             let call =
                 if body.is_empty() { call } else { call.with_document(String::from_utf8_lossy(&body).into_owned()) };
             if route.path.starts_with("grants") {
-                return grants::handle(&self.gateway, self.build_api_request("Grants", path, call)).await;
+                return grants::handle(&self.gateway, self.build_audited_api_request("Grants", path, call)).await;
             }
             if route.path.starts_with("history") {
                 let name = history::operation_name(&call.method, &key);
-                let request = self.build_api_request(name, path, call);
+                let request = self.build_audited_api_request(name, path, call);
                 request.trail.record_operation(name);
                 return history::handle(&self.gateway, request).await;
             }
             let caller = self.caller.with_credentials(Some(self.login.build_signer_credentials(&self.gateway)?));
-            let request = GatewayRequest { key: path.clone(), caller, ..self.build_api_request("Admin", path, call) };
+            let request =
+                GatewayRequest { key: path.clone(), caller, ..self.build_audited_api_request("Admin", path, call) };
             let pass = gate::authorize_admin_action(&self.gateway, &request, gate::required_admin_action(&request))?;
             api::handle(&self.gateway, pass, request).await
         })
@@ -415,11 +416,11 @@ impl ConsoleRequest {
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
     pub async fn history_overview_unaudited(&self, bucket: &str) -> Result<HistoryOverview, S3Error> {
         let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get(bucket, "")) };
-        decode_api_response(&self.read_response_body(history::handle(&self.gateway, request).await).await?)
+        decode_api_response(&self.reserve_memory_and_read_body(history::handle(&self.gateway, request).await).await?)
     }
 
-    fn build_api_request(&self, name: &'static str, key: String, call: S3Call) -> GatewayRequest {
-        let (trail, _) = self.audit_trail_for_call(name, call.method != Method::GET);
+    fn build_audited_api_request(&self, name: &'static str, key: String, call: S3Call) -> GatewayRequest {
+        let (trail, _) = self.claim_audit_trail_for_call(name, call.method != Method::GET);
         trail.record_target(
             &call.method,
             &RequestTarget { bucket: "_cairn".to_owned(), key, ..RequestTarget::default() },
@@ -428,13 +429,13 @@ impl ConsoleRequest {
     }
 
     async fn parse_xml_response(&self, result: HandlerResult) -> Result<XmlElement, S3Error> {
-        let body = self.read_response_body(result).await?;
+        let body = self.reserve_memory_and_read_body(result).await?;
         if body.is_empty() { Ok(XmlElement::default()) } else { XmlElement::parse(&body) }
     }
 
     /// Reads a response body. A document and its parsed tree take about three times its length. That much memory is
     /// reserved until the next document is read, so a request holds at most one reservation.
-    async fn read_response_body(&self, result: HandlerResult) -> Result<bytes::Bytes, S3Error> {
+    async fn reserve_memory_and_read_body(&self, result: HandlerResult) -> Result<bytes::Bytes, S3Error> {
         let body = result?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
         if len > MAX_UNRESERVED_LEN {

@@ -33,7 +33,7 @@ pub(crate) enum FieldInput {
     Number,
     Date,
     Select(&'static [&'static str]),
-    /// A selection among the options that are passed to [`render_editor_for`].
+    /// A selection among the options that are passed to [`render_editor_for_converted`].
     Options,
     /// A checkbox, with the element's text when checked and when unchecked. `None` omits the element when unchecked.
     Flag(&'static str, Option<&'static str>),
@@ -305,11 +305,11 @@ fn wrap_filters_in_and(element: &mut XmlElement) {
 
 /// Renders the controls for a stored document or, if `form` holds a posted draft, for the draft.
 pub(crate) fn render_editor(fields: &[FormField], stored: &XmlElement, form: &RequestParams) -> Markup {
-    render_editor_for(fields, stored, stored.clone(), &[], form)
+    render_editor_for_converted(fields, stored, stored.clone(), &[], form)
 }
 
 /// Like [`render_editor`], for a form whose fields describe `edited`, a conversion of the stored document.
-pub(crate) fn render_editor_for(
+pub(crate) fn render_editor_for_converted(
     fields: &[FormField],
     stored: &XmlElement,
     mut edited: XmlElement,

@@ -11,10 +11,10 @@ use crate::selection::ObjectSelection;
 use crate::{ConsoleRequest, console_url, recovery};
 
 /// Returns JSON: `keys` has the posted keys that exist, and `outlook` has HTML on whether they could be restored.
-pub(crate) async fn check_existing_keys(request: &ConsoleRequest) -> HandlerResult {
+pub(crate) async fn respond_with_existing_keys(request: &ConsoleRequest) -> HandlerResult {
     let selection = ObjectSelection { prefixes: Vec::new(), ..ObjectSelection::from_form(request)? };
     let mut keys = Vec::new();
-    if !selection.for_each_object(request, &mut |object| keys.push(object.key)).await? {
+    if !selection.for_each_object_up_to_limit(request, &mut |object| keys.push(object.key)).await? {
         return Err(Code::AccessDenied.into());
     }
     let outlook = if keys.is_empty() {

@@ -12,7 +12,7 @@ use crate::language::t;
 
 /// Renders the commands, if the user may create a bucket. The prompt has a block of its own, because it would consume
 /// any lines pasted after it.
-pub(crate) fn render_quick_start(request: &ConsoleRequest) -> Markup {
+pub(crate) fn render_quick_start_if_allowed(request: &ConsoleRequest) -> Markup {
     // All users share one namespace of buckets.
     let bucket = match request.caller.is_root() {
         true => "my-bucket".to_owned(),

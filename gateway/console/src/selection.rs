@@ -90,7 +90,7 @@ impl ObjectSelection {
 
     /// Calls `on_object` with the selected objects that exist. Returns whether those were all: the scan ends after about
     /// [`MAX_COUNTED_OBJECTS`] objects, and skips single keys that the user may not list.
-    pub async fn for_each_object(
+    pub async fn for_each_object_up_to_limit(
         &self,
         request: &ConsoleRequest,
         on_object: &mut (dyn FnMut(ListedObject) + Send),
@@ -129,7 +129,7 @@ impl ObjectSelection {
         Ok(is_complete)
     }
 
-    /// Checks that the user may delete all objects that [`Self::for_each_object`] finds, with `If-Match` if `is_conditional`.
+    /// Checks that the user may delete all objects that [`Self::for_each_object_up_to_limit`] finds, with `If-Match` if `is_conditional`.
     ///
     /// # Errors
     /// `AccessDenied`, with the number of denied objects and the first of them.
@@ -149,7 +149,7 @@ impl ObjectSelection {
                 first_denied.get_or_insert(object.key);
             }
         };
-        self.for_each_object(request, &mut check).await?;
+        self.for_each_object_up_to_limit(request, &mut check).await?;
         let Some(key) = first_denied else { return Ok(()) };
         let message = tf(
             "Nothing was changed. Selected objects that you may not delete: {count}.",
@@ -169,7 +169,7 @@ impl ObjectSelection {
             objects += usize::from(!self.keys.contains(&object.key));
             bytes = bytes.saturating_add(object.size);
         };
-        let is_complete = self.for_each_object(request, &mut add).await?;
+        let is_complete = self.for_each_object_up_to_limit(request, &mut add).await?;
         let qualify =
             |amount: String| if is_complete { amount } else { tf("at least {amount}", &[("amount", &amount)]) };
         let names = self.prefixes_and_keys();

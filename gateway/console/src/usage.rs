@@ -41,7 +41,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let [objects, bytes, earlier, earlier_bytes, markers] = sums;
     let uploads =
         request.call_s3_xml(S3Call::get(bucket, "").with_query("uploads", "").with_query("encoding-type", "url")).await;
-    let quota = quota::load_quota_usage(request, bucket).await.ok().flatten();
+    let quota = quota::load_usage_if_quota_is_set(request, bucket).await.ok().flatten();
     // Absent without `s3:ListSnapshots`, and below cluster level 4.
     let history = request.history_overview_unaudited(bucket).await.ok();
     let history_usage = history.map(|history| (history.usage.objects, history.usage.bytes));

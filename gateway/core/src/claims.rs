@@ -78,7 +78,7 @@ pub fn withheld_claims(claims: &TokenClaims) -> impl Iterator<Item = &str> {
 
 /// Returns the session's fact that marks the condition key `key` as unknown, or `None` if one of the session's
 /// `policies` uses that key, so that the login must be refused.
-pub fn mark_key_unknown(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
+pub fn unknown_key_fact_if_unused(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
     (!policies.iter().any(|policy| policy.uses_key_prefix(key))).then(|| (UNKNOWN_KEY_FACT.to_owned(), key.to_owned()))
 }
 
@@ -94,7 +94,9 @@ pub fn claims_to_condition_keys(
     for claim in POLICY_CLAIMS {
         let key = format!("jwt:{claim}");
         match ClaimProblem::for_claim(claims, claim) {
-            Some(problem) => facts.push(mark_key_unknown(&key, policies).ok_or_else(|| problem.to_login_error(claim))?),
+            Some(problem) => {
+                facts.push(unknown_key_fact_if_unused(&key, policies).ok_or_else(|| problem.to_login_error(claim))?)
+            }
             None => facts.extend(claim_strings(claims, claim).map(|value| (key.clone(), value.to_owned()))),
         }
     }

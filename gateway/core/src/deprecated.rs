@@ -33,7 +33,7 @@ use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, DiskId, GenerationStamp, GroupId, NodeId, UnixMillis, UserId};
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::audit::{
@@ -51,6 +51,7 @@ use crate::gate::{AuthorizedPass, BucketAccess, ExplainedDecision, PolicySimulat
 use crate::gateway::Gateway;
 use crate::gateway::access_logs::{AccessLogBuffer, PutLogObjectFn};
 use crate::gateway::document::{DocumentBudget, RequestDocument};
+use crate::gateway::master_keys::BucketKeyCheck;
 use crate::identity::{
     CachedRole, Caller, CallerIdentity, CallerSession, IdentityPolicies, OwnBucketsSetting, PolicyLibrary,
     SignerCredentials,
@@ -140,9 +141,9 @@ impl BucketAccess {
         self.is_history_view()
     }
 
-    #[deprecated(note = "renamed to `reload_and_authorize`")]
+    #[deprecated(note = "renamed to `load_by_name_and_authorize`")]
     pub async fn find(&self) -> Result<Arc<Bucket>, S3Error> {
-        self.reload_and_authorize().await
+        self.load_by_name_and_authorize().await
     }
 
     #[deprecated(note = "renamed to `bucket_name`")]
@@ -170,9 +171,9 @@ impl BucketAccess {
         self.is_transport_confidential()
     }
 
-    #[deprecated(note = "renamed to `missing_key_error`")]
+    #[deprecated(note = "renamed to `no_such_key_or_access_denied`")]
     pub async fn missing(&self, no_such_key: S3Error) -> S3Error {
-        self.missing_key_error(no_such_key).await
+        self.no_such_key_or_access_denied(no_such_key).await
     }
 
     #[deprecated(note = "renamed to `query_bucket_group`")]
@@ -215,13 +216,13 @@ impl BucketAccess {
         self.submit_with_source(source, build_command).await
     }
 
-    #[deprecated(note = "renamed to `submit_under_settings`")]
+    #[deprecated(note = "renamed to `submit_unless_settings_changed`")]
     pub async fn submit_under<C: TypedCommand>(
         &self,
         authorized: &Bucket,
         build_command: impl Fn(BucketId) -> C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
-        self.submit_under_settings(authorized, build_command).await
+        self.submit_unless_settings_changed(authorized, build_command).await
     }
 
     #[deprecated(note = "renamed to `set_bucket_setting`")]
@@ -313,9 +314,9 @@ impl BucketAccess {
         self.is_allowed_on_version(action, key, object)
     }
 
-    #[deprecated(note = "renamed to `authorize_kms_action`")]
+    #[deprecated(note = "renamed to `check_kms_action_not_denied`")]
     pub fn admit_to_kms_key(&self, action: &str, key_id: &str) -> Result<(), S3Error> {
-        self.authorize_kms_action(action, key_id)
+        self.check_kms_action_not_denied(action, key_id)
     }
 
     #[deprecated(note = "renamed to `authorize_new_object_acl`")]
@@ -343,19 +344,19 @@ impl BucketAccess {
         self.site_id()
     }
 
-    #[deprecated(note = "renamed to `authorize_replication_rules`")]
+    #[deprecated(note = "renamed to `authorize_reads_covered_by_rules`")]
     pub fn admit_to_replicate(&self, loaded_bucket: &Bucket, configuration: &ReplicationConfig) -> Result<(), S3Error> {
-        self.authorize_replication_rules(loaded_bucket, configuration)
+        self.authorize_reads_covered_by_rules(loaded_bucket, configuration)
     }
 
-    #[deprecated(note = "renamed to `authorize_new_destinations`")]
+    #[deprecated(note = "renamed to `authorize_and_approve_destinations`")]
     pub fn admit_destinations(
         &self,
         loaded_bucket: &Bucket,
         old: &ReplicationConfig,
         new: &ReplicationConfig,
     ) -> Result<ReplicationConfig, S3Error> {
-        self.authorize_new_destinations(loaded_bucket, old, new)
+        self.authorize_and_approve_destinations(loaded_bucket, old, new)
     }
 
     #[deprecated(note = "use `authorize_batch_entry_if_match`")]
@@ -375,6 +376,21 @@ impl BucketAccess {
 }
 
 impl Gateway {
+    #[deprecated(note = "renamed to `find_user_with_disabled_flag`")]
+    pub async fn user_by_name(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
+        self.find_user_with_disabled_flag(name).await
+    }
+
+    #[deprecated(note = "renamed to `lock_bucket_key_check`")]
+    pub fn bucket_key_check(&self) -> MutexGuard<'_, BucketKeyCheck> {
+        self.lock_bucket_key_check()
+    }
+
+    #[deprecated(note = "renamed to `all_master_keys_missing_problem`")]
+    pub fn master_key_problem(&self) -> Option<ClusterProblem> {
+        self.all_master_keys_missing_problem()
+    }
+
     #[deprecated(note = "renamed to `look_up_display_name`")]
     pub async fn display_name(&self, id: UserId) -> Result<String, S3Error> {
         self.look_up_display_name(id).await
@@ -395,9 +411,9 @@ impl Gateway {
         self.query_root_group(pass, query).await
     }
 
-    #[deprecated(note = "renamed to `seal_command_secret`")]
+    #[deprecated(note = "renamed to `check_policy_and_seal_secret`")]
     pub fn sealed(&self, command: RootCommand) -> Result<RootCommand, S3Error> {
-        self.seal_command_secret(command)
+        self.check_policy_and_seal_secret(command)
     }
 
     #[deprecated(note = "renamed to `space_cache`")]
@@ -475,9 +491,9 @@ impl Gateway {
         self.find_access_key(access_key).await
     }
 
-    #[deprecated(note = "renamed to `find_deleted_users`")]
+    #[deprecated(note = "renamed to `refresh_and_find_deleted_users`")]
     pub async fn gone(&self, ids: impl Iterator<Item = UserId>) -> Result<Vec<UserId>, S3Error> {
-        self.find_deleted_users(ids).await
+        self.refresh_and_find_deleted_users(ids).await
     }
 
     #[deprecated(note = "renamed to `check_grantees_exist`")]
@@ -485,9 +501,9 @@ impl Gateway {
         self.check_grantees_exist(acl).await
     }
 
-    #[deprecated(note = "renamed to `lacks_master_key`")]
+    #[deprecated(note = "renamed to `lacks_all_user_master_keys`")]
     pub fn is_locked_out(&self) -> bool {
-        self.lacks_master_key()
+        self.lacks_all_user_master_keys()
     }
 
     #[deprecated(note = "renamed to `cached_bucket`")]
@@ -567,14 +583,14 @@ impl AuditLog {
         self.begin_trail(request_id, peer, headers, trusted_proxies)
     }
 
-    #[deprecated(note = "renamed to `begin_traced_trail`")]
+    #[deprecated(note = "renamed to `begin_trail_even_without_log`")]
     pub fn begin_traced(
         &self,
         request_id: &str,
         (peer, headers): (Option<RemotePeer>, &HeaderMap),
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
-        self.begin_traced_trail(request_id, peer, headers, trusted_proxies)
+        self.begin_trail_even_without_log(request_id, peer, headers, trusted_proxies)
     }
 }
 
@@ -646,9 +662,9 @@ impl AuditTrail {
         self.record_caller(caller);
     }
 
-    #[deprecated(note = "renamed to `collect_access_log_notes`")]
+    #[deprecated(note = "renamed to `enable_access_log_notes`")]
     pub fn watch(&mut self) -> Arc<Mutex<AccessLogNotes>> {
-        self.collect_access_log_notes()
+        self.enable_access_log_notes()
     }
 
     #[deprecated(note = "renamed to `record_copy_source_len`")]
@@ -731,9 +747,9 @@ impl Bucket {
         self.check_object_lock_enabled()
     }
 
-    #[deprecated(note = "renamed to `check_stored_acl`")]
+    #[deprecated(note = "renamed to `check_stored_acl_not_blocked`")]
     pub fn check_kept_acl(&self, acl: &Acl) -> Result<(), S3Error> {
-        self.check_stored_acl(acl)
+        self.check_stored_acl_not_blocked(acl)
     }
 
     #[deprecated(note = "renamed to `is_from_generation`")]
@@ -878,9 +894,9 @@ impl KeyService {
         Self::for_kes(url, identity, trusted)
     }
 
-    #[deprecated(note = "renamed to `generate_key`")]
+    #[deprecated(note = "renamed to `generate_or_reuse_sealing_key`")]
     pub async fn generate(&self, key_id: &str, bucket: Option<BucketId>) -> Result<SealingKey, S3Error> {
-        self.generate_key(key_id, bucket).await
+        self.generate_or_reuse_sealing_key(key_id, bucket).await
     }
 
     #[deprecated(note = "renamed to `unwrap_key`")]
@@ -1093,6 +1109,11 @@ impl SealingKey {
 }
 
 impl SealingKeyKind {
+    #[deprecated(note = "renamed to `uses_kms_bucket_key`")]
+    pub fn is_bucket_key(&self) -> bool {
+        self.uses_kms_bucket_key()
+    }
+
     #[deprecated(note = "renamed to `kms_key_id`")]
     pub fn named(&self) -> Option<&str> {
         self.kms_key_id()
@@ -1134,9 +1155,14 @@ impl TraceSubscription {
 }
 
 impl UserCache {
-    #[deprecated(note = "renamed to `find_access_key`")]
+    #[deprecated(note = "renamed to `find_user_and_disabled_flag`")]
+    pub async fn find_by_name(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
+        self.find_user_and_disabled_flag(name).await
+    }
+
+    #[deprecated(note = "renamed to `find_unexpired_key_or_refresh`")]
     pub async fn find(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
-        self.find_access_key(access_key).await
+        self.find_unexpired_key_or_refresh(access_key).await
     }
 
     #[deprecated(note = "renamed to `look_up_root_user`")]
@@ -1149,14 +1175,14 @@ impl UserCache {
         self.find_role(name).await
     }
 
-    #[deprecated(note = "renamed to `find_oidc_provider`")]
+    #[deprecated(note = "renamed to `find_oidc_provider_or_refresh`")]
     pub async fn provider(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
-        self.find_oidc_provider(name).await
+        self.find_oidc_provider_or_refresh(name).await
     }
 
-    #[deprecated(note = "renamed to `find_policies_by_arn`")]
+    #[deprecated(note = "renamed to `find_all_policies_or_refresh`")]
     pub async fn policies(&self, arns: &[String]) -> Result<Option<Vec<Arc<Policy>>>, S3Error> {
-        self.find_policies_by_arn(arns).await
+        self.find_all_policies_or_refresh(arns).await
     }
 
     #[deprecated(note = "renamed to `resolve_named_policies`")]

@@ -49,7 +49,7 @@ impl OidcProviderCache {
             )
         };
         let name = issuer.strip_prefix("https://").ok_or_else(unknown_issuer)?;
-        let record = users.find_oidc_provider(name).await?.ok_or_else(unknown_issuer)?;
+        let record = users.find_oidc_provider_or_refresh(name).await?.ok_or_else(unknown_issuer)?;
         let mut cached = self.iam_providers.lock();
         let is_current = |provider: &&OidcClient| provider.fence.as_ref().is_some_and(|fence| fence.record == record);
         if let Some(provider) = cached.get(&issuer).filter(is_current) {

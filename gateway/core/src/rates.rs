@@ -122,7 +122,7 @@ impl RequestRateLimiter {
         let mut table = self.table.lock();
         // All requests of a window count as arriving at its start.
         let now = self.window.map_or(now, |window| table.advance_window(now, window));
-        let limit_key = table.key_or_overflow(limit_key(), now);
+        let limit_key = table.evict_idle_and_pick_key(limit_key(), now);
         let schedule = table.schedules.entry(limit_key).or_insert(RateSchedule {
             busy_until: now,
             borrowed_until: now,
@@ -153,7 +153,7 @@ impl RateTable {
     }
 
     /// Returns the entry under which `limit_key` is counted: its own, or a shared overflow entry if the table is full.
-    fn key_or_overflow(&mut self, limit_key: RateLimitKey, now: Instant) -> RateLimitKey {
+    fn evict_idle_and_pick_key(&mut self, limit_key: RateLimitKey, now: Instant) -> RateLimitKey {
         if self.schedules.len() < MAX_TRACKED_KEYS || self.schedules.contains_key(&limit_key) {
             return limit_key;
         }

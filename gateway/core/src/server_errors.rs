@@ -46,7 +46,7 @@ struct IntervalCounts {
 
 impl RecentOutcomes {
     /// Locks the slots of the last [`OBSERVATION_WINDOW`].
-    fn lock_recent_intervals(&self, now: Instant) -> MutexGuard<'_, VecDeque<IntervalCounts>> {
+    fn lock_and_prune_intervals(&self, now: Instant) -> MutexGuard<'_, VecDeque<IntervalCounts>> {
         let mut intervals = self.intervals.lock();
         intervals.retain(|interval| now - interval.start < OBSERVATION_WINDOW);
         intervals
@@ -54,7 +54,7 @@ impl RecentOutcomes {
 
     fn record_outcome(&self, failure: Option<&str>) {
         let now = Instant::now();
-        let mut intervals = self.lock_recent_intervals(now);
+        let mut intervals = self.lock_and_prune_intervals(now);
         let current = intervals.pop_back_if(|interval| now - interval.start < INTERVAL_LEN);
         let mut interval =
             current.unwrap_or(IntervalCounts { start: now, requests: 0, failures: 0, last_cause: String::new() });
@@ -68,7 +68,7 @@ impl RecentOutcomes {
     }
 
     fn error_rate_problem(&self, noun: &str) -> Option<ClusterProblem> {
-        let intervals = self.lock_recent_intervals(Instant::now());
+        let intervals = self.lock_and_prune_intervals(Instant::now());
         let bad_intervals: Vec<_> = intervals
             .iter()
             .filter(|interval| interval.failures * MAX_REQUESTS_PER_FAILURE >= interval.requests)

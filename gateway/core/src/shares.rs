@@ -81,7 +81,7 @@ pub async fn query_quota_allows(
 
 /// Tries to enlarge a metadata group's share of the user's quota by `growth`. Returns false if the quota is exhausted,
 /// and true if the write should be retried.
-pub async fn try_enlarge_share(
+pub async fn enlarge_share_unless_exhausted(
     client: &Client,
     user: UserId,
     group: GroupId,

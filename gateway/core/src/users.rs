@@ -313,7 +313,10 @@ impl UserCache {
     /// # Errors
     /// `ServiceUnavailable` if the root group is unavailable, and the access key is unknown or the user table is too
     /// old.
-    pub async fn find_access_key(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
+    pub async fn find_unexpired_key_or_refresh(
+        &self,
+        access_key: &str,
+    ) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
         let find = |table: &UserIndex| table.by_access_key.get(access_key).cloned();
         if let Some(cached_key) = self.lookup_in_fresh_table(find).await? {
             return Ok(Some(cached_key).filter(|cached_key| cached_key.is_unexpired(now_ms())));
@@ -354,7 +357,7 @@ impl UserCache {
     ///
     /// # Errors
     /// As [`Self::find_by_id`].
-    pub async fn find_by_name(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
+    pub async fn find_user_and_disabled_flag(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
         self.lookup_in_fresh_table(|table| {
             let caller = table.by_name.get(name)?;
             Some((caller.clone(), table.disabled.contains(&caller.id)))
@@ -373,23 +376,23 @@ impl UserCache {
     /// Looks up a role by name, including one that was just created.
     ///
     /// # Errors
-    /// As [`Self::find_access_key`].
+    /// As [`Self::find_unexpired_key_or_refresh`].
     pub async fn find_role(&self, name: &str) -> Result<Option<Arc<CachedRole>>, S3Error> {
         self.lookup_or_refresh(|table| table.roles.get(name).cloned()).await
     }
 
     /// Looks up an OIDC provider created through IAM by name, including one that was just created.
-    pub async fn find_oidc_provider(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
+    pub async fn find_oidc_provider_or_refresh(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
         self.lookup_or_refresh(|table| table.providers.get(name).cloned()).await
     }
 
     /// Whether any OIDC provider has been created through IAM.
-    pub(crate) async fn has_oidc_providers(&self) -> Result<bool, S3Error> {
+    pub(crate) async fn has_oidc_providers_or_refresh(&self) -> Result<bool, S3Error> {
         Ok(self.lookup_or_refresh(|table| (!table.providers.is_empty()).then_some(())).await?.is_some())
     }
 
     /// Returns the managed policies with these ARNs, if all of them exist.
-    pub async fn find_policies_by_arn(&self, arns: &[String]) -> Result<Option<Vec<Arc<Policy>>>, S3Error> {
+    pub async fn find_all_policies_or_refresh(&self, arns: &[String]) -> Result<Option<Vec<Arc<Policy>>>, S3Error> {
         self.lookup_or_refresh(|table| {
             let names: Option<Vec<_>> = arns.iter().map(|arn| table.policy_names.get(arn).cloned()).collect();
             Some(table.library.policies_for_guest(&names?, &[]).user)
@@ -428,7 +431,7 @@ impl UserCache {
     /// unavailable.
     pub async fn refresh(&self) -> bool {
         let last_sent_query = self.poller.state.borrow().last_sent_query;
-        self.poll_until(QUERY_TIMEOUT, |state| state.last_completed_query > last_sent_query).await;
+        self.request_poll_and_wait_until(QUERY_TIMEOUT, |state| state.last_completed_query > last_sent_query).await;
         self.poller.state.borrow().last_completed_query > last_sent_query
     }
 
@@ -441,13 +444,13 @@ impl UserCache {
             }
             if state.table_no_older_than(MAX_STALE_AGE).is_some() { REFRESH_TIMEOUT } else { QUERY_TIMEOUT }
         };
-        Box::pin(self.poll_until(max_wait, |state| state.usable_table().is_some())).await;
+        Box::pin(self.request_poll_and_wait_until(max_wait, |state| state.usable_table().is_some())).await;
         let state = self.poller.state.borrow();
         state.table_no_older_than(MAX_STALE_AGE).map(find).ok_or_else(|| Code::ServiceUnavailable.into())
     }
 
     /// Triggers a poll, and waits until the state satisfies `condition` or the timeout expires.
-    async fn poll_until(&self, max_wait: Duration, condition: impl FnMut(&UserCacheState) -> bool) {
+    async fn request_poll_and_wait_until(&self, max_wait: Duration, condition: impl FnMut(&UserCacheState) -> bool) {
         self.poll_tasks.get_or_init(|| {
             let state = || (self.client.clone(), self.poller.clone());
             let poll =

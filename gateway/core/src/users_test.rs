@@ -277,7 +277,7 @@ async fn secrets_under_a_missing_master_key_get_503_and_lock_out_the_gateway_if_
         user.secret_key = keyring.seal_secret_key(&user.access_key, &user.secret_key).unwrap();
     }
     let gateway = fake.gateway();
-    assert!(!gateway.lacks_master_key());
+    assert!(!gateway.lacks_all_user_master_keys());
     let secret = async |access_key: &str| {
         let cached_key = gateway.find_access_key(access_key).await.unwrap().unwrap();
         cached_key
@@ -288,13 +288,13 @@ async fn secrets_under_a_missing_master_key_get_503_and_lock_out_the_gateway_if_
     assert_eq!(secret("KEYanna").await.unwrap(), "secret of anna");
     assert_eq!(secret("KEYben").await.unwrap_err(), Code::ServiceUnavailable);
     assert!(gateway.find_access_key("KEYdora").await.unwrap().is_none());
-    assert!(!gateway.lacks_master_key());
+    assert!(!gateway.lacks_all_user_master_keys());
     fake.0.lock().users.remove(0);
     sleep(Duration::from_secs(1)).await;
-    assert!(gateway.lacks_master_key());
+    assert!(gateway.lacks_all_user_master_keys());
     fake.add_user("dora", false);
     sleep(Duration::from_secs(1)).await;
-    assert!(!gateway.lacks_master_key());
+    assert!(!gateway.lacks_all_user_master_keys());
 }
 
 #[tokio::test(start_paused = true)]

@@ -129,7 +129,8 @@ impl ChunkCache {
         // This also marks the range's cached blocks as used, so that the others do not evict them.
         let absent = whole_blocks(id, chunk_len, start..end).filter(|(key, _)| state.get_and_mark_used(key).is_none());
         let cost = absent.map(|(_, range)| ENTRY_OVERHEAD + range.len()).sum();
-        let should_cache = cost > 0 && state.should_cache_miss(hash, cost, memory::cache_allowance(self.capacity));
+        let should_cache =
+            cost > 0 && state.count_miss_and_decide_caching(hash, cost, memory::cache_allowance(self.capacity));
         drop(state);
         if should_cache {
             self.insert(id, chunk_len, start, buffers, CacheOrigin::Read);
@@ -153,7 +154,12 @@ impl ChunkCache {
     }
 
     /// Reads a range of a chunk of `chunk_len` bytes. Returns `None` unless all of it is cached.
-    pub(super) fn read_range(&self, id: &ChunkId, chunk_len: u32, range: &Range<u32>) -> Option<Vec<Bytes>> {
+    pub(super) fn read_range_if_all_cached(
+        &self,
+        id: &ChunkId,
+        chunk_len: u32,
+        range: &Range<u32>,
+    ) -> Option<Vec<Bytes>> {
         if self.capacity == 0 || range.is_empty() {
             return None;
         }
@@ -193,7 +199,7 @@ impl ChunkCacheState {
 
     /// Counts a miss of the read with this `hash`, and returns whether to spend `cost` bytes on caching it. A read that
     /// loses against its victims starts counting again.
-    fn should_cache_miss(&mut self, hash: u64, cost: usize, capacity: usize) -> bool {
+    fn count_miss_and_decide_caching(&mut self, hash: u64, cost: usize, capacity: usize) -> bool {
         let excess = (self.cost + cost).saturating_sub(capacity);
         let misses = self.count_miss(hash);
         if misses.count < if excess == 0 { MISSES_TO_FILL } else { MISSES_TO_EVICT } {
@@ -323,7 +329,7 @@ mod tests {
         }
         cache.cache_upload_if_small(chunk_id(4), &[vec![0; 1000].into()]);
         assert_eq!(
-            [1, 2, 3, 4].map(|number| cache.read_range(&chunk_id(number), 4, &(0..4)).is_some()),
+            [1, 2, 3, 4].map(|number| cache.read_range_if_all_cached(&chunk_id(number), 4, &(0..4)).is_some()),
             [false, true, true, false]
         );
     }
@@ -341,14 +347,14 @@ mod tests {
         let cache = ChunkCache::new(3 * (ENTRY_OVERHEAD + 4));
         for number in 0..20 {
             cache.cache_upload_if_small(chunk_id(number), &FOUR_BYTES);
-            assert!(cache.read_range(&chunk_id(0), 4, &(0..4)).is_some());
+            assert!(cache.read_range_if_all_cached(&chunk_id(0), 4, &(0..4)).is_some());
         }
     }
 
     #[test]
     fn bulk_ingest_evicts_only_uploads_that_were_never_read() {
         let cache = ChunkCache::new(16 * (ENTRY_OVERHEAD + 4));
-        let is_cached = |number| cache.read_range(&chunk_id(number), 4, &(0..4)).is_some();
+        let is_cached = |number| cache.read_range_if_all_cached(&chunk_id(number), 4, &(0..4)).is_some();
         (0..24).for_each(|miss| cache.record_miss_and_cache_if_hot(chunk_id(miss / 2), 4, 0, &FOUR_BYTES));
         cache.cache_upload_if_small(chunk_id(12), &FOUR_BYTES);
         assert!(is_cached(12));
@@ -364,10 +370,10 @@ mod tests {
     fn a_range_is_cached_on_its_second_miss_so_a_scan_evicts_nothing() {
         let cache = ChunkCache::new(ENTRY_OVERHEAD + 4);
         cache.record_miss_and_cache_if_hot(chunk_id(0), 4, 0, &FOUR_BYTES);
-        assert_eq!(cache.read_range(&chunk_id(0), 4, &(0..4)), None);
+        assert_eq!(cache.read_range_if_all_cached(&chunk_id(0), 4, &(0..4)), None);
         cache.record_miss_and_cache_if_hot(chunk_id(0), 4, 0, &FOUR_BYTES);
         (1..=255).for_each(|number| cache.record_miss_and_cache_if_hot(chunk_id(number), 4, 0, &FOUR_BYTES));
-        assert_eq!(cache.read_range(&chunk_id(0), 4, &(0..4)).unwrap(), FOUR_BYTES);
+        assert_eq!(cache.read_range_if_all_cached(&chunk_id(0), 4, &(0..4)).unwrap(), FOUR_BYTES);
     }
 
     /// Reads short chunks through the cache. Returns the number of hits, and of chunks that were copied into it.
@@ -375,7 +381,7 @@ mod tests {
         let mut hits = 0;
         let mut copies = 0;
         for id in numbers.into_iter().map(chunk_id) {
-            if cache.read_range(&id, 4, &(0..4)).is_some() {
+            if cache.read_range_if_all_cached(&id, 4, &(0..4)).is_some() {
                 hits += 1;
             } else {
                 cache.record_miss_and_cache_if_hot(id, 4, 0, &FOUR_BYTES);
@@ -417,12 +423,12 @@ mod tests {
         let bytes = [noise(2 * CACHE_BLOCK_LEN, 1)];
         cache.cache_upload_if_small(chunk_id(0), &bytes);
         for _ in 0..2 * MISSES_TO_EVICT {
-            assert!(cache.read_range(&chunk_id(0), len, &(0..1)).is_some());
+            assert!(cache.read_range_if_all_cached(&chunk_id(0), len, &(0..1)).is_some());
             cache.record_miss_and_cache_if_hot(chunk_id(1), len, 0, &bytes);
         }
-        assert!(cache.read_range(&chunk_id(0), len, &(0..len)).is_some());
+        assert!(cache.read_range_if_all_cached(&chunk_id(0), len, &(0..len)).is_some());
         (0..MISSES_TO_EVICT).for_each(|_| cache.record_miss_and_cache_if_hot(chunk_id(1), len, 0, &bytes));
-        assert!(cache.read_range(&chunk_id(1), len, &(0..len)).is_some());
+        assert!(cache.read_range_if_all_cached(&chunk_id(1), len, &(0..len)).is_some());
     }
 
     #[test]
@@ -438,10 +444,10 @@ mod tests {
         let len = 4 * CACHE_BLOCK_LEN as u32;
         let range = 0..CACHE_BLOCK_LEN as u32;
         for (chunk_len, seed) in [(len + 16, 1), (len + 16, 1), (len, 2), (len, 2)] {
-            assert!(cache.read_range(&chunk_id(0), chunk_len, &range).is_none());
+            assert!(cache.read_range_if_all_cached(&chunk_id(0), chunk_len, &range).is_none());
             cache.record_miss_and_cache_if_hot(chunk_id(0), chunk_len, 0, &[noise(CACHE_BLOCK_LEN, seed)]);
         }
-        assert!(cache.read_range(&chunk_id(0), len, &range).unwrap() == [noise(CACHE_BLOCK_LEN, 2)]);
+        assert!(cache.read_range_if_all_cached(&chunk_id(0), len, &range).unwrap() == [noise(CACHE_BLOCK_LEN, 2)]);
     }
 
     /// An offset at or near a block's boundary, or anywhere.
@@ -462,7 +468,7 @@ mod tests {
             let cache = ChunkCache::new(1 << 20);
             let whole = noise(len, 1);
             cache.cache_upload_if_small(chunk_id(1), &[whole.slice(..split.min(len)), whole.slice(split.min(len)..)]);
-            let read = cache.read_range(&chunk_id(1), len as u32, &(start as u32..end as u32)).map(|buffers| buffers.concat());
+            let read = cache.read_range_if_all_cached(&chunk_id(1), len as u32, &(start as u32..end as u32)).map(|buffers| buffers.concat());
             prop_assert!(read.as_deref() == whole.get(start..end).filter(|range| !range.is_empty()));
         }
 
@@ -477,7 +483,7 @@ mod tests {
                 let [start, end] = [start.min(end), start.max(end)].map(|offset| offset.min(len));
                 let expected = &chunks[usize::from(number)][start..end];
                 for _ in 0..3 {
-                    match cache.read_range(&chunk_id(number), len as u32, &(start as u32..end as u32)) {
+                    match cache.read_range_if_all_cached(&chunk_id(number), len as u32, &(start as u32..end as u32)) {
                         Some(buffers) => prop_assert!(buffers.concat() == expected),
                         None => cache.record_miss_and_cache_if_hot(chunk_id(number), len as u32, start as u32, &[expected.to_vec().into()]),
                     }

@@ -151,7 +151,7 @@ impl FrameDecompressor {
 
     /// Returns the part of a frame's data that lies in the range `requested_range` of the chunk. The output is limited
     /// to the frame's recorded length, whatever `stored` claims.
-    pub(crate) fn decompress_frame(
+    pub(crate) fn decompress_frame_range(
         &mut self,
         frame: &FrameExtent,
         stored: &[u8],

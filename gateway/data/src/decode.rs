@@ -21,7 +21,7 @@ pub fn decode_chunk(entry: &ChunkEntry, stored: Bytes, key: Option<&DataKey>) ->
             let index = FrameIndex::parse(&stored, full_range.len(), stored.len())?;
             let mut decompressor = FrameDecompressor::new()?;
             let frames = index.frames_covering(&full_range).iter().map(|frame| {
-                decompressor.decompress_frame(
+                decompressor.decompress_frame_range(
                     frame,
                     stored.get(frame.stored.clone()).ok_or(ReadError::Compressed)?,
                     &full_range,

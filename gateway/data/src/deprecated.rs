@@ -10,6 +10,7 @@ use cairn_storage_base::types::{ClusterLevel, GroupId, StorageRule};
 use futures::Stream;
 use futures::future::BoxFuture;
 use http::HeaderMap;
+use tokio::time::Instant;
 
 use crate::{
     AgeTimer, DataKey, DataPath, GcProtection, IncomingBody, NonceAndTag, PendingPieces, ReadError, ReadPlan,
@@ -56,6 +57,11 @@ impl DataKey {
 }
 
 impl DataPath {
+    #[deprecated(note = "renamed to `pause_if_gc_may_free_space`")]
+    pub async fn wait_for_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
+        self.pause_if_gc_may_free_space(since).await
+    }
+
     #[deprecated(note = "renamed to `reserve_response_memory`")]
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
         self.reserve_response_memory(len).await

@@ -71,7 +71,7 @@ impl HashScheduler {
                 body_hasher.update_batch(&[buffer], permit);
                 body_hasher
             });
-            body_hasher = job.await.flatten().map_err(hash_job_error)?;
+            body_hasher = job.await.flatten().map_err(log_hash_job_error)?;
         }
         Ok(body_hasher.finish())
     }
@@ -95,7 +95,7 @@ impl HashScheduler {
     }
 }
 
-fn hash_job_error(error: JoinError) -> S3Error {
+fn log_hash_job_error(error: JoinError) -> S3Error {
     tracing::error!(%error, "hashing task panicked or was cancelled");
     Code::InternalError.into()
 }
@@ -397,7 +397,7 @@ impl HashPipeline {
 
     /// Waits until all submitted buffers are hashed, and returns the hashes of the whole body.
     pub(super) async fn finish(mut self) -> Result<BodyHashes, S3Error> {
-        Ok(self.wait_for_hashers().await?.body.finish())
+        Ok(self.take_hashers_when_idle().await?.body.finish())
     }
 
     async fn start_batch(
@@ -405,7 +405,7 @@ impl HashPipeline {
         blocks: Vec<UploadBlock>,
         chunk_sender: Option<oneshot::Sender<HashedChunk>>,
     ) -> Result<(), S3Error> {
-        let mut hashers = self.wait_for_hashers().await?;
+        let mut hashers = self.take_hashers_when_idle().await?;
         let length: usize = blocks.iter().map(|block| block.as_ref().len()).sum();
         self.state = if length <= MAX_IN_PLACE_LEN {
             hashers.hash_batch(blocks, chunk_sender, None, false);
@@ -420,10 +420,10 @@ impl HashPipeline {
         Ok(())
     }
 
-    async fn wait_for_hashers(&mut self) -> Result<Box<PipelineHashers>, S3Error> {
+    async fn take_hashers_when_idle(&mut self) -> Result<Box<PipelineHashers>, S3Error> {
         match std::mem::replace(&mut self.state, PipelineState::Broken) {
             PipelineState::Idle(hashers) => Ok(hashers),
-            PipelineState::Busy(job) => job.await.flatten().map_err(hash_job_error),
+            PipelineState::Busy(job) => job.await.flatten().map_err(log_hash_job_error),
             PipelineState::Broken => Err(Code::InternalError.into()),
         }
     }

@@ -13,7 +13,7 @@ use cairn_storage_base::placement;
 use cairn_storage_base::types::{
     ChunkId, ClusterLevel, ClusterMap, DiskEntry, DiskId, GroupId, ROOT_GROUP, StorageForm, now_ms,
 };
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, query_disks_for_pieces};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const STUCK_AFTER_MS: u64 = 60_000;
 
 /// Returns whether every chunk that is queued for repair reaches all its assigned disks within [`ARRIVAL_TIMEOUT`].
-pub async fn are_all_repairs_in_flight(client: &Client, map: &ClusterMap) -> bool {
+pub async fn wait_for_queued_repairs(client: &Client, map: &ClusterMap) -> bool {
     let groups = join_all(map.metadata_groups().map(|group| await_group_repairs(client, map, group)));
     timeout(ARRIVAL_TIMEOUT, groups).await.is_ok_and(|arrived| !arrived.contains(&false))
 }
@@ -51,7 +51,7 @@ pub async fn read_pending_writes(client: &Client, group: GroupId) -> Option<Vec<
 }
 
 /// Returns the pending chunks of each group in which one does not reach its disks within [`ARRIVAL_TIMEOUT`].
-pub async fn find_overdue_chunks(
+pub async fn await_arrival_and_list_overdue(
     client: &Client,
     map: &ClusterMap,
     pending: HashMap<GroupId, Vec<RepairEntry>>,
@@ -96,7 +96,7 @@ async fn await_arrival_in_any_form(
 ) -> bool {
     loop {
         let chunks: Vec<ChunkId> = queued.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
-        let located = locate_pieces(client, map, &chunks, SearchScope::Rows).await;
+        let located = query_disks_for_pieces(client, map, &chunks, SearchScope::Rows).await;
         if located.iter().any(|located| !located.unreachable.is_empty()) {
             return false;
         }

@@ -1,5 +1,5 @@
 use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, build_signature_headers};
-use cairn_gateway_protocol::auth::{ParsedAuth, RequestHead, SignatureRules, parse_authentication};
+use cairn_gateway_protocol::auth::{ParsedAuth, RequestHead, SignatureRules, parse_and_precheck_auth};
 use cairn_gateway_protocol::checksum;
 use http::{HeaderValue, Method};
 
@@ -25,7 +25,7 @@ fn chunked_body(decoded: usize, body: Vec<u8>) -> IncomingBody {
     headers.extend(added);
     let head =
         RequestHead { method: &Method::PUT, raw_path: "/b/k", raw_query: "", headers: &headers, bucket_of_host: "" };
-    let ParsedAuth::Signed(signed) = parse_authentication(&head, &rules, NOW).unwrap() else { panic!("anonymous") };
+    let ParsedAuth::Signed(signed) = parse_and_precheck_auth(&head, &rules, NOW).unwrap() else { panic!("anonymous") };
     let payload = signed.verify("secret").unwrap();
     let pieces: Vec<_> = body.chunks(1_000).map(|piece| Ok::<_, S3Error>(Bytes::copy_from_slice(piece))).collect();
     IncomingBody::from_headers(&headers, payload, Body::from_stream(futures::stream::iter(pieces))).unwrap()

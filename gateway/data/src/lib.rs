@@ -288,8 +288,8 @@ impl DataPath {
     /// Pauses a write that found the disks full, which the caller then tries again. `since` is `None` in the first
     /// call.
     /// Fails with `StorageFull` unless garbage collection is freeing space, and with `SlowDown` if that takes too long.
-    pub async fn wait_for_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
-        self.shared.writer.space_waiter.wait_for_space(since).await
+    pub async fn pause_if_gc_may_free_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
+        self.shared.writer.space_waiter.pause_if_gc_may_free_space(since).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with
@@ -298,7 +298,7 @@ impl DataPath {
     pub async fn retouch_chunks(&self, group: GroupId, body: &mut NewBody) -> Result<AgeTimer, S3Error> {
         self.shared
             .writer
-            .retouch_chunks(group, body)
+            .retouch_chunks_and_update_body(group, body)
             .await
             .inspect(|_| self.shared.protector.release_restored(group, body))
     }

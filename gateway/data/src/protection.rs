@@ -92,7 +92,7 @@ impl GcProtector {
 
     pub(crate) fn protect(self: &Arc<Self>, group: GroupId, transfer: ProtectedTransfer) -> GcProtection {
         let now = Instant::now();
-        let id = self.update_group_with_renewer(group, |group| {
+        let id = self.update_group_and_ensure_renewer(group, |group| {
             group.next_id += 1;
             group.transfers.insert(group.next_id, (now, transfer));
             group.next_id
@@ -101,7 +101,7 @@ impl GcProtector {
     }
 
     pub(crate) fn protect_restored(self: &Arc<Self>, id: ChunkId, chunk: TouchTarget) {
-        self.update_group_with_renewer(id.group, |group| {
+        self.update_group_and_ensure_renewer(id.group, |group| {
             let mut chunks = group.restored_chunks.take().map(|restored| restored.by_hash).unwrap_or_default();
             if chunks.len() >= MAX_RESTORED_CHUNKS {
                 chunks.pop_first();
@@ -122,7 +122,7 @@ impl GcProtector {
         }
     }
 
-    fn update_group_with_renewer<T>(
+    fn update_group_and_ensure_renewer<T>(
         self: &Arc<Self>,
         group: GroupId,
         change: impl FnOnce(&mut GroupTransfers) -> T,

@@ -55,12 +55,12 @@ impl RepairReporter {
         }
         state.pending.insert(chunk, intact_disks);
         if !std::mem::replace(&mut state.is_running, true) {
-            tasks::REPAIR_REPORTS.spawn(self.clone(), Self::send_reports);
+            tasks::REPAIR_REPORTS.spawn(self.clone(), Self::queue_repairs_until_drained);
         }
     }
 
     /// Reports the pending damaged chunks to their Raft groups for repair, until none are left.
-    async fn send_reports(self) {
+    async fn queue_repairs_until_drained(self) {
         loop {
             sleep(BATCH_DELAY).await;
             let pending = {

@@ -260,7 +260,7 @@ proptest! {
         if let Ok(index) = FrameIndex::parse(&chunk, len, chunk.len()) {
             prop_assert_eq!(version, 1);
             for frame in index.frames_covering(&(0..len)) {
-                let data = FrameDecompressor::new().unwrap().decompress_frame(frame, &chunk[frame.stored.clone()], &(0..len));
+                let data = FrameDecompressor::new().unwrap().decompress_frame_range(frame, &chunk[frame.stored.clone()], &(0..len));
                 prop_assert!(data.ok().is_none_or(|data| data.len() == frame.data.len()));
             }
         }

@@ -64,14 +64,14 @@ impl FreeSpaceWaiter {
             .then(|| upload_started.max(last_expired_wait.start))
     }
 
-    /// Implements `DataPath::wait_for_space`.
+    /// Implements `DataPath::pause_if_gc_may_free_space`.
     #[inline(never)]
-    pub(crate) fn wait_for_space<'a>(
+    pub(crate) fn pause_if_gc_may_free_space<'a>(
         &'a self,
         waiting_since: &'a mut Option<Instant>,
     ) -> BoxFuture<'a, Result<(), S3Error>> {
         Box::pin(async move {
-            if !self.is_gc_freeing_space().await {
+            if !self.request_sweeps_and_check_progress().await {
                 return Err(Code::StorageFull.into());
             }
             metrics::counter!("cairn_space_waits_total").increment(waiting_since.is_none().into());
@@ -100,7 +100,7 @@ impl FreeSpaceWaiter {
         }
     }
 
-    async fn is_gc_freeing_space(&self) -> bool {
+    async fn request_sweeps_and_check_progress(&self) -> bool {
         let mut last = self.last_check.lock().await;
         if last.as_ref().is_none_or(|check| check.checked_at.elapsed() >= CHECK_INTERVAL) {
             // Rounds also rest while no disk needs space, so only recent checks can show a stall.
@@ -116,7 +116,9 @@ impl FreeSpaceWaiter {
                     return Some((group, previous_round?));
                 };
                 let unchanged = previous_round.filter(|(round, _)| *round == state.rounds.current);
-                state.may_free_space().then(|| (group, unchanged.unwrap_or((state.rounds.current, Instant::now()))))
+                state
+                    .more_rounds_may_free_space()
+                    .then(|| (group, unchanged.unwrap_or((state.rounds.current, Instant::now()))))
             }));
             let collecting = collecting.await.into_iter().flatten().collect();
             *last = Some(GcProgressCheck { checked_at: Instant::now(), collecting });

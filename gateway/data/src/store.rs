@@ -64,7 +64,7 @@ pub(crate) async fn store_body(
     let mut nonce_and_tag = None;
     let mut pending = PendingPieces::default();
     let (hashes, size, DescribedBody { body, age_timer }) = if inline || spec.length == 0 {
-        let (hashes, mut bytes) = read_inline_body(shared, &mut source, body_hasher, &spec).await?;
+        let (hashes, mut bytes) = read_and_hash_inline_body(shared, &mut source, body_hasher, &spec).await?;
         spec.verify(source, &hashes)?;
         let size = bytes.len() as u64;
         if let Some(key) = spec.key.as_ref().filter(|_| size > 0) {
@@ -74,7 +74,7 @@ pub(crate) async fn store_body(
         (hashes, size, DescribedBody::without_chunks(if size == 0 { NewBody::Empty } else { inline }))
     } else {
         let mut chunker = BodyChunker::new(shared.clone(), group, body_hasher, &spec, rule);
-        chunker.consume_source(&mut source, spec.is_exact).await?;
+        chunker.read_source_and_write_chunks(&mut source, spec.is_exact).await?;
         let BodyChunker { pipeline, writes, consumed: size, .. } = chunker;
         let hashes = pipeline.finish().await?;
         spec.verify(source, &hashes)?;
@@ -87,7 +87,9 @@ pub(crate) async fn store_body(
             CommitTiming::AfterAllPieces => {
                 body = shared.writer.await_stragglers_and_build_body(written, min_wait).await?
             }
-            CommitTiming::AtQuorum => (body, pending) = shared.writer.finish_body_at_quorum(written, min_wait).await?,
+            CommitTiming::AtQuorum => {
+                (body, pending) = shared.writer.build_body_deferring_stragglers(written, min_wait).await?
+            }
         }
         (hashes, size, body)
     };
@@ -98,7 +100,7 @@ pub(crate) async fn store_body(
 }
 
 /// Reads a short body into its own buffer, since the incoming buffers may be slices that pin larger ones.
-async fn read_inline_body(
+async fn read_and_hash_inline_body(
     shared: &DataPathState,
     source: &mut BodySource,
     mut body_hasher: BodyHasher,
@@ -260,7 +262,7 @@ impl BodyChunker {
     }
 
     /// Reads the source to its end. On return, every byte is in a chunk that is written or being written.
-    async fn consume_source(&mut self, source: &mut BodySource, is_exact: bool) -> Result<(), S3Error> {
+    async fn read_source_and_write_chunks(&mut self, source: &mut BodySource, is_exact: bool) -> Result<(), S3Error> {
         while let Some(mut buffer) = self.next_bytes(source).await? {
             if buffer.len() as u64 > self.length - self.consumed {
                 return Err(body_too_long_error(is_exact));
@@ -268,9 +270,9 @@ impl BodyChunker {
             self.writes.touch_if_due()?;
             while !buffer.is_empty() {
                 // These bytes are fewer than the shortest chunk, so they contain no further boundary.
-                let mut after_boundary = self.fill_chunk(&mut buffer).await?;
+                let mut after_boundary = self.fill_chunk_and_write_if_complete(&mut buffer).await?;
                 while !after_boundary.is_empty() {
-                    self.fill_chunk(&mut after_boundary).await?;
+                    self.fill_chunk_and_write_if_complete(&mut after_boundary).await?;
                 }
             }
         }
@@ -290,14 +292,14 @@ impl BodyChunker {
                 tokio::select! {
                     biased;
                     next = &mut next => break next,
-                    () = chunk.allocator.wait_for_eviction(self.shared.settings.stall) => self.end_evicted_chunk().await?,
+                    () = chunk.allocator.wait_for_eviction_and_min_age(self.shared.settings.stall) => self.end_and_write_evicted_chunk().await?,
                 }
             }
         };
         next.map_err(|_| source.timeout_error())?
     }
 
-    async fn end_evicted_chunk(&mut self) -> Result<(), S3Error> {
+    async fn end_and_write_evicted_chunk(&mut self) -> Result<(), S3Error> {
         metrics::counter!("cairn_stalled_chunks_total").increment(1);
         self.was_evicted = true;
         self.end_chunk_and_start_write().await
@@ -305,7 +307,7 @@ impl BodyChunker {
 
     /// Moves bytes from the front of `buffer` into the open chunk, at most to the end of a block. If the chunk then
     /// turns out to have ended earlier, returns the bytes that belong to the next one.
-    async fn fill_chunk(&mut self, buffer: &mut Bytes) -> Result<Bytes, S3Error> {
+    async fn fill_chunk_and_write_if_complete(&mut self, buffer: &mut Bytes) -> Result<Bytes, S3Error> {
         let chunk = match &mut self.current_chunk {
             Some(chunk) => chunk,
             None => {
@@ -325,7 +327,9 @@ impl BodyChunker {
                 };
                 match chunk.allocator.allocate_next_block(len, self.is_encrypted).await {
                     Ok(block) => chunk.block.insert(block),
-                    Err(NextBlockError::Evicted) => return self.end_evicted_chunk().await.map(|()| Bytes::new()),
+                    Err(NextBlockError::Evicted) => {
+                        return self.end_and_write_evicted_chunk().await.map(|()| Bytes::new());
+                    }
                     Err(NextBlockError::TimedOut) => return Err(Code::SlowDown.into()),
                     Err(NextBlockError::Complete) => return Err(Code::InternalError.into()),
                 }
@@ -344,7 +348,7 @@ impl BodyChunker {
         }
         if is_complete {
             self.end_chunk_and_start_write().await?;
-        } else if is_full && self.pipeline.is_idle() && !self.writes.is_backed_up()? {
+        } else if is_full && self.pipeline.is_idle() && !self.writes.collect_and_check_backed_up()? {
             self.pipeline.submit_blocks(std::mem::take(&mut self.unhashed)).await?;
         }
         Ok(rest)
@@ -379,7 +383,7 @@ impl BodyChunker {
             self.unhashed.push(block);
         }
         self.chunk_count += 1;
-        if self.writes.is_backed_up()? {
+        if self.writes.collect_and_check_backed_up()? {
             // The disks are the bottleneck, so hashing can wait. The first upload that can continue wakes all the
             // others, and together they fill MD5's SIMD lanes.
             tokio::select! {
@@ -485,7 +489,7 @@ impl ChunkWrites {
 
     /// Whether the disks are the bottleneck: this body has as many chunk writes in flight as are allowed, and at least
     /// two.
-    fn is_backed_up(&mut self) -> Result<bool, S3Error> {
+    fn collect_and_check_backed_up(&mut self) -> Result<bool, S3Error> {
         self.collect_finished()?;
         Ok(self.tasks.len() >= self.max_in_flight.max(2))
     }

@@ -63,7 +63,8 @@ impl EventTargets {
         if let Some(delivery) = &self.0 {
             delivery.targets.iter().for_each(|target| target.register_metrics());
             let state = (client.clone(), delivery.targets.clone(), delivery.events_available.subscribe());
-            let start = |(client, targets, events_available)| spawn_delivery_tasks(client, targets, events_available);
+            let start =
+                |(client, targets, events_available)| run_delivery_tasks_forever(client, targets, events_available);
             delivery.tasks.lock().spawn(tasks::EVENT_GROUPS.run(state, start));
         }
     }
@@ -91,7 +92,11 @@ impl EventTargets {
 }
 
 /// Starts a delivery task for every pair of Raft group and target, including groups that are added later.
-async fn spawn_delivery_tasks(client: Client, targets: Vec<Arc<EventTarget>>, events_available: watch::Receiver<()>) {
+async fn run_delivery_tasks_forever(
+    client: Client,
+    targets: Vec<Arc<EventTarget>>,
+    events_available: watch::Receiver<()>,
+) {
     let holder_id = rand::random();
     let mut routes = JoinSet::new();
     let mut known_groups: Vec<GroupId> = Vec::new();

@@ -39,7 +39,7 @@ impl std::ops::Deref for EventNotification {
 impl EventNotification {
     /// Looks up the object metadata for an event of `group` that goes to a webhook or broker. The metadata of an
     /// encrypted object is left out.
-    pub(super) async fn load_for_target(client: &Client, group: GroupId, event: BucketEvent) -> Self {
+    pub(super) async fn with_fetched_object_metadata(client: &Client, group: GroupId, event: BucketEvent) -> Self {
         let lookup = async {
             event.object?;
             let query = queries::Directory { name: event.bucket.clone() };

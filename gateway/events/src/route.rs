@@ -111,7 +111,7 @@ impl EventRoute {
                     let _ = timeout(POLL_INTERVAL, events_available.changed()).await;
                 }
             }
-            match self.deliver_all().await {
+            match self.deliver_batches_until_stalled().await {
                 Ok(PassOutcome::CaughtUp) => {
                     if backoff.take().is_some() {
                         tracing::info!(%group, target, "event delivery has resumed");
@@ -132,7 +132,7 @@ impl EventRoute {
     }
 
     /// Sends batch after batch, until none makes progress or the target fails.
-    async fn deliver_all(&mut self) -> Result<PassOutcome, ServiceError> {
+    async fn deliver_batches_until_stalled(&mut self) -> Result<PassOutcome, ServiceError> {
         if self.lease_denied_at.is_some_and(|since| since.elapsed() < LEASE_RETRY_DELAY) {
             return Ok(PassOutcome::Waiting);
         }
@@ -145,7 +145,7 @@ impl EventRoute {
                 return Ok(PassOutcome::CaughtUp);
             }
             if self.leased_at.is_none_or(|since| since.elapsed() >= LEASE_RENEW_AFTER) {
-                if !self.submit_under_lease(self.remove_before_command(queue.first)).await? {
+                if !self.submit_and_claim_lease(self.remove_before_command(queue.first)).await? {
                     return Ok(PassOutcome::Waiting);
                 }
                 // Read again: the previous lease holder may have removed some events in the meantime.
@@ -154,7 +154,7 @@ impl EventRoute {
             let ids: Vec<EventId> = events.iter().map(BucketEvent::id).collect();
             let outcome = self.send_batch(events).await;
             if let Some(removal) = self.plan_removal(queue.first, &ids)
-                && !self.submit_under_lease(removal).await?
+                && !self.submit_and_claim_lease(removal).await?
             {
                 return Ok(PassOutcome::Waiting);
             }
@@ -203,7 +203,7 @@ impl EventRoute {
     }
 
     /// Submits a command that takes or renews the delivery lease. Returns whether the lease was granted.
-    async fn submit_under_lease(&mut self, command: Command) -> Result<bool, ServiceError> {
+    async fn submit_and_claim_lease(&mut self, command: Command) -> Result<bool, ServiceError> {
         let now = Instant::now();
         let is_granted = self.client.submit(self.group, command).await?.is_ok();
         self.leased_at = is_granted.then_some(now);
@@ -225,7 +225,7 @@ impl EventRoute {
                 if round.lock().should_end() {
                     return;
                 }
-                let event = Box::pin(EventNotification::load_for_target(client, group, event)).await;
+                let event = Box::pin(EventNotification::with_fetched_object_metadata(client, group, event)).await;
                 // Other groups share the permits. Getting none within the lease does not count as a failure.
                 let permit = timeout_at(started + SEND_WINDOW, target.acquire_permit()).await;
                 if permit.is_err() || started.elapsed() >= SEND_WINDOW || round.lock().should_end() {

@@ -40,7 +40,7 @@ impl Webhook {
 
     pub(crate) async fn post_and_confirm_refusal(&self, event: &EventNotification) -> Result<(), CallFailure> {
         match self.post(event).await {
-            Err(PostFailure::BadRequest(mut failure)) if !self.take_unchecked_refusal() => {
+            Err(PostFailure::BadRequest(mut failure)) if !self.try_spend_refusal_allowance() => {
                 let test_event =
                     EventNotification::from(BucketEvent { kind: EventKind::Test, ..BucketEvent::clone(event) });
                 if event.kind != EventKind::Test && self.post(&test_event).await.is_ok() {
@@ -55,7 +55,7 @@ impl Webhook {
         }
     }
 
-    fn take_unchecked_refusal(&self) -> bool {
+    fn try_spend_refusal_allowance(&self) -> bool {
         let decrement = |left: u32| left.checked_sub(1);
         self.unchecked_refusals_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
     }

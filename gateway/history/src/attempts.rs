@@ -32,7 +32,7 @@ impl RestoreMarkers {
     }
 
     /// Returns the undo snapshot of an unfinished first attempt.
-    pub async fn find_first_undo(&self, access: &BucketAccess) -> Result<Option<String>, S3Error> {
+    pub async fn fetch_earlier_attempt_undo_name(&self, access: &BucketAccess) -> Result<Option<String>, S3Error> {
         let all_snapshots = overview::load_overview(access).await?.snapshots;
         let exists =
             |name: &&str| all_snapshots.iter().any(|other| other.kind == SnapshotKind::Undo && other.name == *name);
@@ -55,7 +55,7 @@ impl RestoreMarkers {
 
     /// Deletes the markers of these keys, except this restore's own if it `has_failures`. An error is only logged,
     /// because markers expire.
-    pub async fn delete_markers(&self, access: &BucketAccess, has_failures: bool) {
+    pub async fn delete_obsolete_restore_markers(&self, access: &BucketAccess, has_failures: bool) {
         let all_snapshots = match overview::load_overview(access).await {
             Ok(overview) => overview.snapshots,
             Err(error) => {

@@ -79,7 +79,7 @@ pub async fn list_deleted_keys(gateway: &Gateway, request: GatewayRequest) -> Re
     Ok(response)
 }
 
-pub async fn get_previous_state(gateway: &Gateway, request: GatewayRequest) -> Result<KeyStates, S3Error> {
+pub async fn get_current_and_previous_state(gateway: &Gateway, request: GatewayRequest) -> Result<KeyStates, S3Error> {
     let key = request.query.get("key").unwrap_or_default();
     request.trail.record_bucket_and_key(&request.bucket, key);
     let access = authorize_search(gateway, &request, HistoryAction::FindChanges { prefix: key }).await?;

@@ -27,7 +27,7 @@ use super::step::{MAX_ATTEMPTS, history_rejection_to_s3};
 pub async fn list_deleted_buckets(gateway: &Gateway, request: GatewayRequest) -> Result<DeletedBuckets, S3Error> {
     let after = request.query.get("after").unwrap_or("0").parse();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page."))?;
-    let (mut page, next) = gate::list_deleted_buckets(gateway, &request, BucketId(after)).await?;
+    let (mut page, next) = gate::list_visible_deleted_buckets(gateway, &request, BucketId(after)).await?;
     page.retain(|bucket| request.query.get("bucket").is_none_or(|name| name == bucket.record.name));
     let mut buckets = Vec::new();
     for bucket in page {
@@ -62,9 +62,9 @@ pub async fn undelete_bucket(gateway: &Gateway, mut request: GatewayRequest) -> 
         input::read_json_body(gateway, &mut request, r#"{"id", "name", "owner"}"#).await?;
     let name = name.unwrap_or_else(|| request.bucket.clone());
     let deleted = gate::authorize_undelete(gateway, &request, BucketId(id), &name, owner.is_some()).await?;
-    check_new_name(&deleted, &name)?;
+    check_new_name_and_policy(&deleted, &name)?;
     let owner = match owner {
-        Some(owner) => match gateway.user_by_name(&owner).await? {
+        Some(owner) => match gateway.find_user_with_disabled_flag(&owner).await? {
             Some((user, _)) => user.id,
             None => return Err(S3Error::with_message(Code::NoSuchEntity, format!("There is no user {owner}."))),
         },
@@ -97,7 +97,7 @@ fn find_setting(deleted: &AuthorizedDeletedBucket, kind: BucketSetting) -> Optio
 }
 
 /// Checks that a new name is valid, and that every statement of the bucket's policy would apply to it.
-fn check_new_name(deleted: &AuthorizedDeletedBucket, name: &str) -> Result<(), S3Error> {
+fn check_new_name_and_policy(deleted: &AuthorizedDeletedBucket, name: &str) -> Result<(), S3Error> {
     let old = &deleted.bucket.record.name;
     if name == old {
         return Ok(());

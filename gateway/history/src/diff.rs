@@ -28,8 +28,8 @@ pub async fn get_diff(gateway: &Gateway, request: GatewayRequest) -> Result<Diff
     let after = parameter("after");
     request.trail.record_bucket_and_key(&request.bucket, prefix);
     let access = history::authorize_history_action(gateway, &request, HistoryAction::Diff { prefix }).await?;
-    let from = input::parse_point_parameter(&request, "from", parameter("from").unwrap_or_default())?;
-    let to = input::parse_point_parameter(&request, "to", parameter("to").unwrap_or("now"))?;
+    let from = input::parse_and_audit_history_point(&request, "from", parameter("from").unwrap_or_default())?;
+    let to = input::parse_and_audit_history_point(&request, "to", parameter("to").unwrap_or("now"))?;
     input::check_key_len("prefix", prefix)?;
     input::check_key_len("after", after.unwrap_or_default())?;
     let limit = input::parse_count_parameter(&request, "limit")?.unwrap_or(PAGE_LEN).min(PAGE_LEN);

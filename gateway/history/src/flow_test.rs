@@ -75,7 +75,7 @@ async fn a_key_that_changes_during_a_restore_is_compared_again() {
     fixture.create_snapshot("old").await;
     fixture.put_object("k", "new").await;
     // The first command pins the source, after the keys have been compared.
-    let pause = fixture.cluster.pause_next_command();
+    let pause = fixture.cluster.pause_after_next_command();
     let write = async {
         pause.wait().await;
         fixture.cluster.send("PUT", "/bucket/k", &[], "newer").await.unwrap();
@@ -94,7 +94,7 @@ async fn a_policy_that_arrives_during_a_restore_applies_to_it() {
     fixture.put_object("k", "new").await;
     let gateway = &fixture.cluster.gateway;
     let entry = gateway.read_directory_entry(root_test_pass(), "bucket").await.unwrap().unwrap();
-    let pause = fixture.cluster.pause_next_command();
+    let pause = fixture.cluster.pause_after_next_command();
     let set_policy = async {
         pause.wait().await;
         let value = Some(policy_document(&[for_all_principals(deny("s3:PutObject", OBJECTS_ARN))]).into());
@@ -222,7 +222,7 @@ async fn an_unfinished_fork_is_closed_and_resumes_at_its_first_moment() {
 #[tokio::test]
 async fn an_aborted_fork_leaves_nothing_and_cannot_be_resumed_halfway() {
     let mut fixture = fixture_with_unfinished_fork().await;
-    let pause = fixture.cluster.pause_next_command();
+    let pause = fixture.cluster.pause_after_next_command();
     let resume = async {
         pause.wait().await;
         let error =

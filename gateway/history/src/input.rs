@@ -22,7 +22,11 @@ pub async fn read_json_body<T: DeserializeOwned>(
 }
 
 /// Parses the POINT in the parameter `name`, and records it in the audit line.
-pub fn parse_point_parameter(request: &GatewayRequest, name: &str, text: &str) -> Result<HistoryPoint, S3Error> {
+pub fn parse_and_audit_history_point(
+    request: &GatewayRequest,
+    name: &str,
+    text: &str,
+) -> Result<HistoryPoint, S3Error> {
     let point = parse_history_point(text).ok_or_else(|| {
         invalid_argument(format!("`{name}` must be now, the name of a snapshot, or a time such as 20261227T101500Z."))
     })?;

@@ -34,7 +34,7 @@ pub async fn put_window(gateway: &Gateway, mut request: GatewayRequest) -> Resul
     }
     let result = submit_history_command(&access, |bucket| HistoryCommand::SetWindow { bucket, window_ms }).await?;
     result.map_err(history_rejection_to_s3)?;
-    overview_after_change(&access, request).await
+    load_overview_redacted_for_caller(&access, request).await
 }
 
 pub async fn put_schedule(
@@ -62,7 +62,7 @@ pub async fn put_schedule(
     match submit_history_command(&access, |bucket| HistoryCommand::PutSchedule { bucket, schedule: schedule.clone() })
         .await?
     {
-        Ok(_) => overview_after_change(&access, request).await,
+        Ok(_) => load_overview_redacted_for_caller(&access, request).await,
         Err(Rejection::LimitExceeded) => {
             let message = format!(
                 "A bucket can have at most {MAX_SCHEDULES} schedules, and at most {MAX_SNAPSHOTS} snapshots including \
@@ -88,7 +88,7 @@ pub async fn delete_schedule(
         submit_history_command(&access, |bucket| HistoryCommand::DeleteSchedule { bucket, name: name.to_owned() })
             .await?;
     result.map_err(history_rejection_to_s3)?;
-    overview_after_change(&access, request).await
+    load_overview_redacted_for_caller(&access, request).await
 }
 
 /// Fetches the bucket's history settings, snapshots and usage.
@@ -97,7 +97,10 @@ pub async fn load_overview(access: &BucketAccess) -> Result<BucketHistoryOvervie
     overview.ok_or_else(|| no_such_bucket(access.bucket_name()))
 }
 
-async fn overview_after_change(access: &BucketAccess, request: GatewayRequest) -> Result<HistoryOverview, S3Error> {
+async fn load_overview_redacted_for_caller(
+    access: &BucketAccess,
+    request: GatewayRequest,
+) -> Result<HistoryOverview, S3Error> {
     let mut overview = load_overview(access).await?;
     // The audit line keeps the decision on the change.
     let request = GatewayRequest { trail: AuditTrail::default(), ..request };

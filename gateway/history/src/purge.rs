@@ -22,7 +22,7 @@ pub async fn run_purge_step(gateway: &Gateway, mut request: GatewayRequest) -> R
     if key.is_empty() {
         return Err(invalid_argument("`key` must not be empty."));
     }
-    history::authorize_key_purge(&access, &key).await?;
+    history::check_key_deletion_not_denied(&access, &key).await?;
     let deadline = StepDeadline::start();
     let mut removed = 0_u64;
     loop {

@@ -70,7 +70,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     let expected_fields = r#"{"to", "prefix", "exact", "missing_only", "dry_run", "no_undo", "cursor"}"#;
     let options: HistoryRestoreRequest = input::read_json_body(gateway, &mut request, expected_fields).await?;
     request.trail.record_bucket_and_key(&request.bucket, &options.prefix);
-    let to = input::parse_point_parameter(&request, "to", &options.to)?;
+    let to = input::parse_and_audit_history_point(&request, "to", &options.to)?;
     input::check_key_len("prefix", &options.prefix)?;
     if options.exact && options.prefix.is_empty() {
         return Err(invalid_argument("`exact` needs the key in `prefix`."));
@@ -91,7 +91,10 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
     let markers = RestoreMarkers::for_request(&options, &to);
     let cursor = match &options.cursor {
         None if options.dry_run => RestoreCursor::default(),
-        None => RestoreCursor { first_undo: markers.find_first_undo(&access).await?, ..RestoreCursor::default() },
+        None => RestoreCursor {
+            first_undo: markers.fetch_earlier_attempt_undo_name(&access).await?,
+            ..RestoreCursor::default()
+        },
         Some(sealed) => {
             let unsealed = keyring.unseal_token(&purpose, sealed).ok().and_then(|plain| RestoreCursor::decode(&plain));
             unsealed.ok_or_else(|| invalid_argument("The cursor is not from this restore. Start again without it."))?
@@ -112,7 +115,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
         failures,
         response_len: 0,
     };
-    let result = Box::pin(restore.restore_pages()).await;
+    let result = Box::pin(restore.restore_pages_within_step()).await;
     let RestoreJob { markers, cursor, changes, failures, .. } = restore;
     // Clients retry after a server error. Without the cursor they would take, and report, a second undo snapshot that
     // already has some of the changes.
@@ -138,7 +141,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
         _ => error,
     })?;
     if is_done && !options.dry_run {
-        Box::pin(markers.delete_markers(&access, cursor.has_failures)).await;
+        Box::pin(markers.delete_obsolete_restore_markers(&access, cursor.has_failures)).await;
     }
     let sealed = || {
         let plain = postcard::to_stdvec(&cursor).map_err(|_| Code::InternalError)?;
@@ -153,7 +156,7 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
 
 impl RestoreJob<'_> {
     /// Restores pages until the step is over. Returns whether the last page is done.
-    async fn restore_pages(&mut self) -> Result<bool, S3Error> {
+    async fn restore_pages_within_step(&mut self) -> Result<bool, S3Error> {
         let deadline = StepDeadline::start();
         let options = self.options;
         loop {
@@ -162,7 +165,9 @@ impl RestoreJob<'_> {
                     entries: self.fetch_key_difference(&options.prefix).await?.into_iter().collect(),
                     next: None,
                 },
-                false => self.fetch_page(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?,
+                false => {
+                    self.fetch_differences_to_restore(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?
+                }
             };
             if !options.dry_run && (!entries.is_empty() || next.is_some()) {
                 self.pin_source_if_needed().await?;
@@ -189,7 +194,12 @@ impl RestoreJob<'_> {
         self.cursor.pin.clone().map_or_else(|| self.to.clone(), HistoryPoint::Snapshot)
     }
 
-    async fn fetch_page(&self, prefix: &str, after: Option<&str>, limit: u32) -> Result<DifferencePage, S3Error> {
+    async fn fetch_differences_to_restore(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<DifferencePage, S3Error> {
         match diff::fetch_diff_page(self.access, Some(&HistoryPoint::Now), &self.source_point(), prefix, after, limit)
             .await
         {
@@ -210,7 +220,7 @@ impl RestoreJob<'_> {
 
     async fn fetch_key_difference(&self, key: &str) -> Result<Option<VersionDifference>, S3Error> {
         // The key itself comes first among the keys that it is a prefix of.
-        Ok(self.fetch_page(key, None, 1).await?.entries.into_iter().find(|entry| entry.key == key))
+        Ok(self.fetch_differences_to_restore(key, None, 1).await?.entries.into_iter().find(|entry| entry.key == key))
     }
 
     async fn pin_source_if_needed(&mut self) -> Result<(), S3Error> {
@@ -262,7 +272,7 @@ impl RestoreJob<'_> {
     /// Restores the keys of a page. A key that changes meanwhile is compared and authorized again.
     async fn restore_entries(&mut self, mut entries: Vec<VersionDifference>) -> Result<(), S3Error> {
         for attempt in 1..=MAX_ATTEMPTS {
-            let results = self.authorize_and_copy(&entries).await?;
+            let results = self.authorize_and_copy_unless_dry_run(&entries).await?;
             let mut changed = Vec::new();
             for (entry, result) in entries.iter().zip(results) {
                 match result {
@@ -281,7 +291,10 @@ impl RestoreJob<'_> {
     }
 
     /// Authorizes the keys and, unless this is a dry run, copies those that are allowed. Returns each key's result.
-    async fn authorize_and_copy(&self, entries: &[VersionDifference]) -> Result<Vec<Result<(), S3Error>>, S3Error> {
+    async fn authorize_and_copy_unless_dry_run(
+        &self,
+        entries: &[VersionDifference],
+    ) -> Result<Vec<Result<(), S3Error>>, S3Error> {
         let mut transfer = KeyTransfer::new(self.access, self.access);
         let mut results = Box::pin(transfer.authorize_and_add_all(entries, &self.source_point())).await?;
         if !self.options.dry_run {

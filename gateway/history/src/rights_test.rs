@@ -468,7 +468,7 @@ async fn replication_rules_need_permission_to_read_every_object_that_they_could_
              <Bucket>arn:aws:s3:::copy</Bucket></Destination></Rule></ReplicationConfiguration>"
         );
         let configuration = parse_replication_xml(rules.as_bytes(), &["site"]).unwrap();
-        access.authorize_replication_rules(&access.loaded_bucket(), &configuration).is_ok()
+        access.authorize_reads_covered_by_rules(&access.loaded_bucket(), &configuration).is_ok()
     };
     let read = allow(&["s3:GetObject", "s3:GetObjectVersion"]);
     assert!(may_replicate(std::slice::from_ref(&read), "").await);

@@ -34,7 +34,7 @@ pub async fn create_snapshot(gateway: &Gateway, mut request: GatewayRequest) -> 
              at either end. It cannot be `now` or a time."
         )));
     }
-    let at = input::parse_point_parameter(&request, "at", at.as_deref().unwrap_or("now"))?;
+    let at = input::parse_and_audit_history_point(&request, "at", at.as_deref().unwrap_or("now"))?;
     Ok(to_snapshot_summary(access.bucket_name(), take_snapshot(&access, &name, &at, SnapshotKind::Manual, None).await?))
 }
 

@@ -101,7 +101,7 @@ async fn revoke_grant(gateway: Gateway, request: GatewayRequest) -> HandlerResul
 /// Resolves a user name, bypassing the cache. With `may_be_id`, also accepts an id, even that of a deleted user.
 async fn refresh_and_require_user_id(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<UserId, S3Error> {
     gateway.refresh_users().await;
-    if let Some((user, _)) = gateway.user_by_name(name).await? {
+    if let Some((user, _)) = gateway.find_user_with_disabled_flag(name).await? {
         return Ok(user.id);
     }
     let id = name.parse().ok().filter(|_| may_be_id);
@@ -123,11 +123,12 @@ async fn set_or_revoke_grant(
     let _reservation = gateway.document_budget().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
     // Read the grants before the users. A grantee is always older than the grant, so a user missing then was deleted.
     let settings = access.refresh_bucket().await?;
-    let deleted_users = match gateway.find_deleted_users(settings.grants.iter().flat_map(ObjectGrants::users)).await {
-        // A revocation must succeed even if the user lookup fails.
-        Err(_) if grant.is_none() => Vec::new(),
-        deleted_users => deleted_users?,
-    };
+    let deleted_users =
+        match gateway.refresh_and_find_deleted_users(settings.grants.iter().flat_map(ObjectGrants::users)).await {
+            // A revocation must succeed even if the user lookup fails.
+            Err(_) if grant.is_none() => Vec::new(),
+            deleted_users => deleted_users?,
+        };
     let value = |bucket: &Bucket| {
         let mut grants = bucket.grants.clone().ok_or(Code::InternalError)?;
         if !grants.set_or_remove(user, scope, grant) && grant.is_none() {

@@ -51,7 +51,7 @@ pub(crate) async fn apply_wrapped_change(
     let summary = describe_command(&command);
     let removes_key = matches!(command, RootCommand::RemoveKey { .. });
     let limit_exceeded = cairn_gateway_protocol::limits::identity_limit_error(&command);
-    let result = gateway.client(pass).submit(ROOT_GROUP, wrap(gateway.seal_command_secret(command)?)).await?;
+    let result = gateway.client(pass).submit(ROOT_GROUP, wrap(gateway.check_policy_and_seal_secret(command)?)).await?;
     if result.is_ok() {
         tracing::info!(change = summary, "changed users or permissions");
     }
@@ -172,7 +172,7 @@ pub fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, S3Error> {
 }
 
 /// Checks that, with `key`, the policies on its user's access keys stay within [`MAX_OWN_POLICIES_LEN`].
-pub fn check_own_key_policies(table: &UserTable, key: &AccessKey) -> Result<(), S3Error> {
+pub fn check_key_policies_total_len(table: &UserTable, key: &AccessKey) -> Result<(), S3Error> {
     let others = table.keys.iter().filter(|other| other.user == key.user && other.access_key != key.access_key);
     let len = others.chain([key]).filter_map(|key| key.policy.as_ref()).map(String::len).sum::<usize>();
     if len > MAX_OWN_POLICIES_LEN {

@@ -42,7 +42,11 @@ impl FsckOptions {
 ///
 /// # Errors
 /// `InvalidArgument`, or the group does not respond. An unreachable disk is reported in the response instead.
-pub async fn check_group_page(client: &Client, group: &str, query: &RequestParams) -> Result<FsckPage, S3Error> {
+pub async fn fsck_page_of_group_chunks(
+    client: &Client,
+    group: &str,
+    query: &RequestParams,
+) -> Result<FsckPage, S3Error> {
     let group =
         GroupId(group.parse().map_err(|_| invalid_argument("The Raft group ID is not valid: it must be a number."))?);
     let parse_hash = |name: &str| {
@@ -66,14 +70,15 @@ pub async fn check_group_page(client: &Client, group: &str, query: &RequestParam
         crate::unfinished_restore::ensure_restore_finished(client).await?;
     }
     let (awaited, located): (Vec<_>, Vec<_>) = located.into_iter().partition(|it| awaited.contains(&it.chunk.hash));
-    let needed = client.check_chunks_needed(group, awaited.iter().map(|copies| copies.chunk.hash).collect()).await?;
+    let needed =
+        client.query_which_chunks_needed(group, awaited.iter().map(|copies| copies.chunk.hash).collect()).await?;
     let awaited = needed.into_iter().filter(|is_needed| *is_needed).count() as u64;
     let unreachable =
         located.iter().flat_map(|copies| &copies.assigned).filter(|piece| piece.state == PieceState::Unreachable);
     let unreachable = unreachable.count();
     let mut suspects: Vec<ChunkPieces> = located.into_iter().filter(|copies| worst_problem(copies).is_some()).collect();
     if !suspects.is_empty() {
-        suspects = recheck_suspect_chunks(client, group, suspects).await?;
+        suspects = wait_and_confirm_suspect_chunks(client, group, suspects).await?;
     }
     if options.repair && !suspects.is_empty() {
         let command = Command::QueueRepair {
@@ -96,7 +101,7 @@ pub async fn check_group_page(client: &Client, group: &str, query: &RequestParam
 
 /// Rechecks suspect chunks after a delay, and returns those that still have a problem and that an object or upload
 /// still needs. Damaged copies are reported as they were found.
-async fn recheck_suspect_chunks(
+async fn wait_and_confirm_suspect_chunks(
     client: &Client,
     group: GroupId,
     suspects: Vec<ChunkPieces>,
@@ -109,7 +114,7 @@ async fn recheck_suspect_chunks(
         corrupt.extend(copies::locate_pieces(client, &client.map(), &ids, false).await);
     }
     let hashes = corrupt.iter().map(|copies| copies.chunk.hash).collect();
-    let all = corrupt.into_iter().zip(client.check_chunks_needed(group, hashes).await?);
+    let all = corrupt.into_iter().zip(client.query_which_chunks_needed(group, hashes).await?);
     Ok(all.filter(|(copies, needed)| *needed && worst_problem(copies).is_some()).map(|(copies, _)| copies).collect())
 }
 
@@ -167,7 +172,7 @@ fn position_on_disk(map: &ClusterMap, piece: ChunkId) -> f64 {
 ///
 /// # Errors
 /// `InvalidArgument`, or `ServiceUnavailable` if the disk or a group does not respond.
-pub async fn check_disk_page(client: &Client, disk: &str, after: Option<&str>) -> Result<FsckPage, S3Error> {
+pub async fn fsck_page_of_disk_pieces(client: &Client, disk: &str, after: Option<&str>) -> Result<FsckPage, S3Error> {
     let disk: DiskId = disk.parse().map_err(|_| invalid_argument("The disk ID is not valid."))?;
     let after: Option<ChunkId> = match after {
         None => None,

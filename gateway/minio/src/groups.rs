@@ -8,7 +8,7 @@ use cairn_storage_api::meta::command::PolicyHolderName;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::input::{MinioCallInput, is_disabled_status, minio_invalid_argument, status_name};
+use super::input::{MinioCallInput, minio_invalid_argument, parse_status_as_disabled, status_name};
 use super::response::{MinioCallPlan, MinioResponse, not_implemented};
 
 /// The maximum number of members that one call adds or removes.
@@ -27,9 +27,9 @@ struct UpdateGroupMembersRequest {
 
 /// Handles `update-group-members`: adds users to an IAM group, creating it if needed, or removes them. A removal
 /// without members deletes the group and its policies, provided that the group is empty.
-pub(super) fn update_group_members(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_update_group_members(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let UpdateGroupMembersRequest { group: name, members, group_status, is_remove } = input.parse_json_body()?;
-    if is_disabled_status(&group_status)? {
+    if parse_status_as_disabled(&group_status)? {
         return Err(not_implemented("setting a group's status together with its members; set the status separately"));
     }
     let members = members.unwrap_or_default();
@@ -92,7 +92,7 @@ pub(super) fn list_groups(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S
 }
 
 /// Handles `set-group-status`: enables or disables an IAM group.
-pub(super) fn set_group_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_set_group_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let group = input.require_group(input.required_param("group")?)?.name.clone();
     let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {

@@ -45,7 +45,7 @@ impl<'a> MinioCallInput<'a> {
 
     /// Returns whether the `status` parameter requests disabling.
     pub fn requests_disabling(&self) -> Result<bool, S3Error> {
-        is_disabled_status(self.required_param("status")?)
+        parse_status_as_disabled(self.required_param("status")?)
     }
 
     /// Parses the JSON body. Null fields count as absent, because some clients send every field.
@@ -111,7 +111,7 @@ impl<'a> MinioCallInput<'a> {
 }
 
 /// Parses a MinIO status. An empty status means `enabled`.
-pub(super) fn is_disabled_status(status: &str) -> Result<bool, S3Error> {
+pub(super) fn parse_status_as_disabled(status: &str) -> Result<bool, S3Error> {
     match status {
         "" | "enabled" | "on" => Ok(false),
         "disabled" | "off" => Ok(true),

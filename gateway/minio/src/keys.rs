@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use cairn_gateway_core::gate::AdminReach;
 use cairn_gateway_core::identity::new_user::generate_key_pair;
 use cairn_gateway_iam::iam;
-use cairn_gateway_iam::identities::{check_own_key_policies, validated_policy_text};
+use cairn_gateway_iam::identities::{check_key_policies_total_len, validated_policy_text};
 use cairn_gateway_policy::minio::standardize_policy_text;
 use cairn_gateway_policy::{PolicyKind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -25,7 +25,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::input::{
-    MinioCallInput, is_disabled_status, json_object, minio_invalid_argument, validate_access_key, validate_secret_key,
+    MinioCallInput, json_object, minio_invalid_argument, parse_status_as_disabled, validate_access_key,
+    validate_secret_key,
 };
 use super::policies::parse_policy_json;
 use super::response::{MinioCallPlan, MinioResponse};
@@ -48,7 +49,7 @@ struct AddKeyRequest {
 }
 
 /// Handles `add-service-account`: creates an access key for the named user, or for the caller if none is named.
-pub(super) fn add_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_add_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let request: AddKeyRequest = input.parse_json_body()?;
     let user = input.find_user_or_caller(&request.target_user)?;
     let (mut access_key, mut secret_key) = generate_key_pair();
@@ -67,12 +68,12 @@ pub(super) fn add_service_account(input: &MinioCallInput<'_>) -> Result<MinioCal
     }});
     let key = AccessKey {
         description: join_name_and_description(&request.name, description)?,
-        disabled: is_disabled_status(&request.status)?,
+        disabled: parse_status_as_disabled(&request.status)?,
         expires_ms,
         policy: request.policy.as_ref().map(validate_key_policy).transpose()?,
         ..AccessKey::new(user.id, access_key, secret_key, now_ms())
     };
-    check_key_policy_limit(input, &key)?;
+    check_self_service_policy_len(input, &key)?;
     Ok(MinioCallPlan {
         commands: vec![RootCommand::AddKey { key }],
         response: MinioResponse::EncryptedJson(response.to_string()),
@@ -91,15 +92,15 @@ struct UpdateKeyRequest {
 }
 
 /// Handles `update-service-account`. Omitted fields are kept. An empty policy removes the existing one.
-pub(super) fn update_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let key = find_requested_key(input)?;
+pub(super) fn plan_update_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let key = require_accessible_key(input)?;
     let request: UpdateKeyRequest = input.parse_json_body()?;
     let policy = match &request.new_policy {
         None => None,
         Some(Value::Object(policy)) if policy.is_empty() => Some(None),
         Some(policy) => {
             let policy = Some(validate_key_policy(policy)?);
-            check_key_policy_limit(input, &AccessKey { policy: policy.clone(), ..key.clone() })?;
+            check_self_service_policy_len(input, &AccessKey { policy: policy.clone(), ..key.clone() })?;
             Some(policy)
         }
     };
@@ -112,7 +113,7 @@ pub(super) fn update_service_account(input: &MinioCallInput<'_>) -> Result<Minio
     let change = AccessKeyChange {
         disabled: Some(&request.new_status)
             .filter(|new| !new.is_empty())
-            .map(|new| is_disabled_status(new))
+            .map(|new| parse_status_as_disabled(new))
             .transpose()?,
         expires_ms: request.new_expiration.as_deref().map(parse_expiration).transpose()?,
         policy,
@@ -130,15 +131,15 @@ pub(super) fn update_service_account(input: &MinioCallInput<'_>) -> Result<Minio
 }
 
 /// Handles `delete-service-account`.
-pub(super) fn delete_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let access_key = find_requested_key(input)?.access_key.clone();
+pub(super) fn plan_delete_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let access_key = require_accessible_key(input)?.access_key.clone();
     Ok(MinioCallPlan { commands: vec![RootCommand::RemoveKey { access_key }], response: MinioResponse::NoContent })
 }
 
 /// Handles `info-service-account` and `info-access-key`. For an access key without its own policy, the response has the
 /// union of its user's policies.
 pub(super) fn get_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let key = find_requested_key(input)?;
+    let key = require_accessible_key(input)?;
     let user = input.table.users.iter().find(|user| user.id == key.user);
     let mut rendered = render_key(key, user.map_or("", |user| &user.name));
     rendered["userType"] = json!("Service Account");
@@ -233,7 +234,7 @@ fn render_key(key: &AccessKey, user: &str) -> Value {
 }
 
 /// Returns the access key that `accessKey` names, if the caller may access it. Only root can access root's keys.
-fn find_requested_key<'a>(input: &MinioCallInput<'a>) -> Result<&'a AccessKey, S3Error> {
+fn require_accessible_key<'a>(input: &MinioCallInput<'a>) -> Result<&'a AccessKey, S3Error> {
     let access_key = input.required_param("accessKey")?;
     let belongs_to_root = |key: &AccessKey| input.table.users.iter().any(|user| user.root && user.id == key.user);
     let key = input.table.keys.iter().find(|key| key.access_key == access_key);
@@ -242,8 +243,8 @@ fn find_requested_key<'a>(input: &MinioCallInput<'a>) -> Result<&'a AccessKey, S
 }
 
 /// Limits the size of key policies for callers who may manage just their own keys.
-fn check_key_policy_limit(input: &MinioCallInput<'_>, key: &AccessKey) -> Result<(), S3Error> {
-    if input.reach == AdminReach::Own { check_own_key_policies(input.table, key) } else { Ok(()) }
+fn check_self_service_policy_len(input: &MinioCallInput<'_>, key: &AccessKey) -> Result<(), S3Error> {
+    if input.reach == AdminReach::Own { check_key_policies_total_len(input.table, key) } else { Ok(()) }
 }
 
 /// Validates a policy that restricts an access key, and returns its text.
@@ -324,7 +325,7 @@ mod tests {
             let params = &params;
             let table = &table;
             let input = MinioCallInput { caller, access_key: "AK", params, body: &body, table, reach: AdminReach::Own };
-            let commands = update_service_account(&input).map_err(|error| error.code).unwrap().commands;
+            let commands = plan_update_service_account(&input).map_err(|error| error.code).unwrap().commands;
             commands.into_iter().find_map(|command| match command {
                 RootCommand::ChangeKey { change, .. } => Some(change),
                 _ => None,

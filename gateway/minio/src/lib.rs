@@ -150,7 +150,7 @@ async fn handle_call_unboxed(
         MinioHandler::ServerInfo => {
             return Ok(MinioResponse::Json(cluster::fetch_server_info(gateway, pass).await?.to_string()));
         }
-        MinioHandler::BucketQuota => return quota::handle_bucket_quota(gateway, pass, request, body).await,
+        MinioHandler::BucketQuota => return quota::get_or_set_bucket_quota(gateway, pass, request, body).await,
         MinioHandler::Identities(handler) => handler,
     };
     // The permit is held until the commands are applied, so that the next call sees the table space that they used.

@@ -20,7 +20,7 @@ use super::input::{MinioCallInput, json_object, minio_invalid_argument};
 use super::response::{MinioCallPlan, MinioResponse};
 
 /// Handles `add-canned-policy`: creates or replaces a policy.
-pub(super) fn add_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_put_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = validate_entity_name(input.required_param("name")?)?;
     if builtin_policy_text(input.table, &name).is_some() {
         return Err(S3Error::with_message(
@@ -33,12 +33,12 @@ pub(super) fn add_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallP
 }
 
 /// Handles `remove-canned-policy`.
-pub(super) fn remove_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_remove_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = input.required_param("name")?;
     if builtin_policy_text(input.table, name).is_some() {
         return Err(minio_invalid_argument("The policy is built in and cannot be deleted."));
     }
-    find_policy_text(input, name)?;
+    require_policy_text(input, name)?;
     let user_policies = input.table.rights.iter().map(|(_, rights)| &rights.policies);
     let mut attached = user_policies.chain(input.table.groups.iter().map(|group| &group.policies)).flatten();
     if attached.any(|policy| policy == name) {
@@ -62,7 +62,7 @@ pub(super) fn list_canned_policies(input: &MinioCallInput<'_>) -> Result<MinioCa
 /// Handles `info-canned-policy`: returns the policy document. Version 2 of the call adds its name and timestamps.
 pub(super) fn get_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = input.required_param("name")?;
-    let text = find_policy_text(input, name)?;
+    let text = require_policy_text(input, name)?;
     let response = match input.params.get("v") {
         None | Some("") => text.to_owned(),
         Some("2") => {
@@ -79,7 +79,7 @@ pub(super) fn get_canned_policy(input: &MinioCallInput<'_>) -> Result<MinioCallP
 }
 
 /// Handles `set-user-or-group-policy`: replaces the set of attached policies.
-pub(super) fn set_attached_policies(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_replace_attached_policies(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let name = input.required_param("userOrGroup")?;
     let (holder, attached) = match input.params.get("isGroup") {
         Some("true") => find_holder_and_policies(input, "", name)?,
@@ -89,7 +89,7 @@ pub(super) fn set_attached_policies(input: &MinioCallInput<'_>) -> Result<MinioC
     let requested: BTreeSet<&str> = requested.collect();
     check_attachment_limit(requested.len())?;
     for policy in &requested {
-        find_policy_text(input, policy)?;
+        require_policy_text(input, policy)?;
     }
     let missing = requested.iter().filter(|policy| !attached.iter().any(|attached| attached == *policy));
     let mut commands: Vec<_> = missing.map(|policy| attach_or_detach_command(input, &holder, policy, true)).collect();
@@ -114,7 +114,7 @@ struct PolicyAssociationRequest {
 }
 
 /// Handles `idp/builtin/policy/attach` and `.../detach`: attaches policies to a user or IAM group, or detaches them.
-pub(super) fn attach_or_detach_policies(
+pub(super) fn plan_attach_or_detach_policies(
     input: &MinioCallInput<'_>,
     should_attach: bool,
 ) -> Result<MinioCallPlan, S3Error> {
@@ -124,7 +124,7 @@ pub(super) fn attach_or_detach_policies(
     let mut changed = BTreeSet::new();
     for policy in &policies {
         if should_attach {
-            find_policy_text(input, policy)?;
+            require_policy_text(input, policy)?;
         }
         if attached.contains(policy) != should_attach {
             changed.insert(policy.as_str());
@@ -221,7 +221,7 @@ fn attach_or_detach_command(
 }
 
 /// Returns the text of an existing policy.
-fn find_policy_text<'a>(input: &MinioCallInput<'a>, name: &str) -> Result<&'a str, S3Error> {
+fn require_policy_text<'a>(input: &MinioCallInput<'a>, name: &str) -> Result<&'a str, S3Error> {
     if let Some(text) = builtin_policy_text(input.table, name) {
         return Ok(text);
     }

@@ -30,15 +30,17 @@ impl Default for QuotaRequest {
 }
 
 /// Handles `get-bucket-quota` and `set-bucket-quota`. Setting the byte limit keeps an existing object limit.
-pub(super) async fn handle_bucket_quota(
+pub(super) async fn get_or_set_bucket_quota(
     gateway: &Gateway,
     pass: AuthorizedPass,
     request: &GatewayRequest,
     body: &[u8],
 ) -> Result<MinioResponse, S3Error> {
     let bucket = request.query.get("bucket").unwrap_or_default();
-    let current =
-        quota::load_bucket_usage(gateway.client(pass), bucket).await?.map(|usage| usage.quota).unwrap_or_default();
+    let current = quota::load_usage_if_bucket_has_quota(gateway.client(pass), bucket)
+        .await?
+        .map(|usage| usage.quota)
+        .unwrap_or_default();
     if request.method == Method::GET {
         let bytes = current.bytes.unwrap_or(0);
         let response = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": "hard" });

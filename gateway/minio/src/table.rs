@@ -76,31 +76,31 @@ rows! {
     DELETE "remove-user" Plain Others [DeleteUser] ("accessKey") Identities(users::plan_remove_user);
     GET "list-users" Plain Others [ListUsers] () Identities(users::list_users);
     GET "user-info" Plain Own [GetUser] ("accessKey") Identities(users::get_user_info);
-    PUT "set-user-status" Plain Others [EnableUser] ("accessKey" "status") Identities(users::set_user_status);
+    PUT "set-user-status" Plain Others [EnableUser] ("accessKey" "status") Identities(users::plan_set_user_status);
 
-    PUT "update-group-members" Plain Others [AddUserToGroup] () Identities(groups::update_group_members);
+    PUT "update-group-members" Plain Others [AddUserToGroup] () Identities(groups::plan_update_group_members);
     GET "group" Plain Others [GetGroup] ("group") Identities(groups::get_group);
     GET "groups" Plain Others [ListGroups] () Identities(groups::list_groups);
-    PUT "set-group-status" Plain Others [EnableGroup] ("group" "status") Identities(groups::set_group_status);
+    PUT "set-group-status" Plain Others [EnableGroup] ("group" "status") Identities(groups::plan_set_group_status);
 
-    PUT "add-canned-policy" Plain Others [CreatePolicy] ("name") Identities(policies::add_canned_policy);
-    DELETE "remove-canned-policy" Plain Others [DeletePolicy] ("name") Identities(policies::remove_canned_policy);
+    PUT "add-canned-policy" Plain Others [CreatePolicy] ("name") Identities(policies::plan_put_canned_policy);
+    DELETE "remove-canned-policy" Plain Others [DeletePolicy] ("name") Identities(policies::plan_remove_canned_policy);
     GET "list-canned-policies" Plain Others [ListUserPolicies] () Identities(policies::list_canned_policies);
     GET "info-canned-policy" Plain Others [GetPolicy] ("name" "v") Identities(policies::get_canned_policy);
     PUT "set-user-or-group-policy" Plain Others [AttachUserOrGroupPolicy] ("policyName" "userOrGroup" "isGroup")
-        Identities(policies::set_attached_policies);
+        Identities(policies::plan_replace_attached_policies);
     POST "idp/builtin/policy/attach" Encrypted Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
-        Identities(|input| policies::attach_or_detach_policies(input, true));
+        Identities(|input| policies::plan_attach_or_detach_policies(input, true));
     POST "idp/builtin/policy/detach" Encrypted Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
-        Identities(|input| policies::attach_or_detach_policies(input, false));
+        Identities(|input| policies::plan_attach_or_detach_policies(input, false));
     GET "idp/builtin/policy-entities" Plain Others [ListUserPolicies] ("user" "group" "policy")
         Identities(policies::list_policy_entities);
 
-    PUT "add-service-account" Encrypted Own [CreateServiceAccount] () Identities(keys::add_service_account);
-    POST "update-service-account" Encrypted Own [UpdateServiceAccount] ("accessKey") Identities(keys::update_service_account);
+    PUT "add-service-account" Encrypted Own [CreateServiceAccount] () Identities(keys::plan_add_service_account);
+    POST "update-service-account" Encrypted Own [UpdateServiceAccount] ("accessKey") Identities(keys::plan_update_service_account);
     GET "list-service-accounts" Plain Own [ListServiceAccounts] ("user") Identities(keys::list_service_accounts);
     GET "list-access-keys-bulk" Plain Own [ListServiceAccounts] ("users" "all" "listType") Identities(keys::list_access_keys_bulk);
     GET "info-service-account" Plain Own [ListServiceAccounts] ("accessKey") Identities(keys::get_service_account);
     GET "info-access-key" Plain Own [ListServiceAccounts] ("accessKey") Identities(keys::get_service_account);
-    DELETE "delete-service-account" Plain Own [RemoveServiceAccount] ("accessKey") Identities(keys::delete_service_account);
+    DELETE "delete-service-account" Plain Own [RemoveServiceAccount] ("accessKey") Identities(keys::plan_delete_service_account);
 }

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::input::{
-    MinioCallInput, is_disabled_status, json_object, status_name, validate_access_key, validate_secret_key,
+    MinioCallInput, json_object, parse_status_as_disabled, status_name, validate_access_key, validate_secret_key,
 };
 use super::response::{MinioCallPlan, MinioResponse, not_implemented};
 
@@ -33,7 +33,7 @@ pub(super) fn plan_add_or_update_user(input: &MinioCallInput<'_>) -> Result<Mini
     if !request.policy.is_empty() {
         return Err(not_implemented("setting a policy when adding a user; attach the policy separately"));
     }
-    let disabled = is_disabled_status(&request.status)?;
+    let disabled = parse_status_as_disabled(&request.status)?;
     let secret_key = validate_secret_key(&request.secret_key)?.to_owned();
     let access_key = name.to_owned();
     let set_status = RootCommand::SetUserDisabled { user: access_key.clone(), disabled };
@@ -66,7 +66,7 @@ pub(super) fn plan_remove_user(input: &MinioCallInput<'_>) -> Result<MinioCallPl
 }
 
 /// Handles `set-user-status`.
-pub(super) fn set_user_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+pub(super) fn plan_set_user_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let user = input.require_non_root_user(input.required_param("accessKey")?)?.name.clone();
     let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {

@@ -33,12 +33,12 @@ pub(super) struct VersionCounts {
 /// Scans all buckets whose versioning is enabled or suspended.
 pub(super) async fn count_versions(client: &Client) -> VersionCounts {
     let mut counts = VersionCounts::default();
-    let scanned = timeout(SCAN_TIMEOUT, scan_groups(client, &mut counts)).await;
+    let scanned = timeout(SCAN_TIMEOUT, try_count_versions_in_all_groups(client, &mut counts)).await;
     VersionCounts { is_complete: scanned == Ok(true), ..counts }
 }
 
 /// Returns whether all Raft groups responded.
-async fn scan_groups(client: &Client, counts: &mut VersionCounts) -> bool {
+async fn try_count_versions_in_all_groups(client: &Client, counts: &mut VersionCounts) -> bool {
     let _permit = SCAN_PERMIT.acquire().await;
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
     let queries =
@@ -51,14 +51,19 @@ async fn scan_groups(client: &Client, counts: &mut VersionCounts) -> bool {
             continue;
         };
         for bucket in buckets {
-            is_complete &= scan_bucket(client, group, bucket, counts).await;
+            is_complete &= try_count_versions_in_bucket(client, group, bucket, counts).await;
         }
     }
     is_complete
 }
 
 /// Returns whether the scan reached the end of the bucket.
-async fn scan_bucket(client: &Client, group: GroupId, bucket: BucketId, counts: &mut VersionCounts) -> bool {
+async fn try_count_versions_in_bucket(
+    client: &Client,
+    group: GroupId,
+    bucket: BucketId,
+    counts: &mut VersionCounts,
+) -> bool {
     let mut next = Some((ListFrom::Start, None));
     while let Some((from, after)) = next.take() {
         let query = queries::Versions { bucket, prefix: String::new(), delimiter: None, from, after, limit: PAGE_SIZE };

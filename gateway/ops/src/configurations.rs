@@ -139,7 +139,7 @@ impl ConfigurationKind {
                 postcard::to_extend(&configurations, vec![FORMAT_VERSION]).map_err(|_| Code::InternalError)?;
             let value = (!configurations.is_empty()).then(|| Bytes::from(encoded));
             let command = |bucket| Command::SetBucketSetting { bucket, setting: self.setting, value: value.clone() };
-            match access.submit_under_settings(&access.loaded_bucket(), command).await? {
+            match access.submit_unless_settings_changed(&access.loaded_bucket(), command).await? {
                 Ok(_) => return Ok(()),
                 Err(Rejection::SettingsChanged) => {}
                 Err(rejection) => return Err(log_unexpected_rejection(rejection)),

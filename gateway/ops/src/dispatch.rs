@@ -156,19 +156,19 @@ fn handler_for(operation: Operation) -> OperationHandler {
         O::SelectObjectContent => bucket!(object::refused::reject_retired_operation),
         O::GetObjectTorrent => bucket!(object::refused::reject_retired_operation),
         O::PutBucketAccelerateConfiguration => bucket!(bucket::unsupported::accept_suspended_acceleration),
-        O::PutBucketRequestPayment => bucket!(bucket::unsupported::put_request_payment),
+        O::PutBucketRequestPayment => bucket!(bucket::unsupported::accept_only_bucket_owner_payer),
         O::DeleteBucketIntelligentTieringConfiguration => {
-            unset_configuration!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
+            unset_configuration!(|access| require_bucket_then_fail_with(access, Code::NoSuchConfiguration))
         }
         O::GetBucketAccelerateConfiguration => {
             unset_configuration!(|access| serve_empty_configuration(access, "AccelerateConfiguration"))
         }
         O::GetBucketRequestPayment => unset_configuration!(|access| get_request_payment(access)),
         O::GetBucketIntelligentTieringConfiguration => {
-            unset_configuration!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
+            unset_configuration!(|access| require_bucket_then_fail_with(access, Code::NoSuchConfiguration))
         }
         O::ListBucketIntelligentTieringConfigurations => {
-            unset_configuration!(|access| empty_configuration_list(
+            unset_configuration!(|access| serve_empty_configuration_list(
                 access,
                 "ListBucketIntelligentTieringConfigurationsOutput"
             ))

@@ -90,7 +90,7 @@ impl PendingEventStream {
         let shutdown = listener.gateway.listeners().closing.clone().cancelled_owned();
         let first = stream::iter([Ok(listener.subscription.keep_alive_bytes.to_vec())]);
         let rest = stream::try_unfold((listener, reauthenticate), |(mut listener, reauthenticate)| async move {
-            match Box::pin(listener.next_lines(&reauthenticate)).await {
+            match Box::pin(listener.await_event_lines_or_keep_alive(&reauthenticate)).await {
                 Ok(lines) => Ok(Some((lines, (listener, reauthenticate)))),
                 Err(error) if is_access_lost(&error) => Ok(None),
                 Err(error) => {
@@ -142,13 +142,13 @@ impl EventListener {
             last_renewal: Instant::now(),
             is_behind: false,
         };
-        listener.refresh_feeds().await?;
-        listener.read_events().await?;
+        listener.reauthorize_and_renew_feed_leases().await?;
+        listener.read_events_and_advance_cursors().await?;
         Ok(PendingEventStream(Arc::new(Mutex::new(Some(listener)))))
     }
 
     /// Returns the next event lines for the client, or the keep-alive after an idle period.
-    async fn next_lines(&mut self, reauthenticate: &Reauthenticate) -> Result<Vec<u8>, S3Error> {
+    async fn await_event_lines_or_keep_alive(&mut self, reauthenticate: &Reauthenticate) -> Result<Vec<u8>, S3Error> {
         let started = Instant::now();
         let EventSubscription { keep_alive_bytes, keep_alive_interval, .. } = self.subscription;
         while started.elapsed() < keep_alive_interval {
@@ -157,9 +157,9 @@ impl EventListener {
             }
             if self.last_check.elapsed() >= REAUTHORIZE_INTERVAL {
                 self.request.caller = reauthenticate().await?;
-                self.refresh_feeds().await?;
+                self.reauthorize_and_renew_feed_leases().await?;
             }
-            let new_events = self.read_events().await?;
+            let new_events = self.read_events_and_advance_cursors().await?;
             if !new_events.is_empty() {
                 self.request.caller = reauthenticate().await?;
             }
@@ -169,7 +169,8 @@ impl EventListener {
                 match gate::authorize_bucket_listener(&self.gateway, &self.request, &name).await {
                     Ok(entry) if entry.id == bucket => {
                         for event in events {
-                            let notification = Box::pin(build_notification(&self.gateway, &self.request, event)).await;
+                            let notification =
+                                Box::pin(load_notification_for_listener(&self.gateway, &self.request, event)).await;
                             lines.extend(message::encode_for_listener(&notification));
                         }
                     }
@@ -188,7 +189,7 @@ impl EventListener {
     }
 
     /// Re-authorizes the listener, looks up its buckets, and starts or renews the leases on their event feeds.
-    async fn refresh_feeds(&mut self) -> Result<(), S3Error> {
+    async fn reauthorize_and_renew_feed_leases(&mut self) -> Result<(), S3Error> {
         self.last_check = Instant::now();
         let is_due = self.last_renewal.elapsed() >= LEASE_RENEW_INTERVAL;
         let followed = self.take_followed_cursors(is_due).await?;
@@ -196,7 +197,7 @@ impl EventListener {
         self.cursors.retain(|_, cursors| !cursors.is_empty());
         self.is_behind = true;
         while self.is_behind {
-            if !self.read_events().await?.is_empty() {
+            if !self.read_events_and_advance_cursors().await?.is_empty() {
                 return Err(bucket_deleted_error());
             }
         }
@@ -224,7 +225,7 @@ impl EventListener {
         let names_bucket = !self.request.bucket.is_empty();
         let is_first = self.cursors.is_empty();
         let mut followed = FeedCursors::new();
-        for entry in self.resolve_buckets().await? {
+        for entry in self.authorize_and_list_buckets().await? {
             let is_known = self.cursors.get(&entry.group).is_some_and(|cursors| cursors.contains_key(&entry.id));
             let is_followed = if names_bucket {
                 // Do not follow a different bucket that has reused the name.
@@ -247,7 +248,7 @@ impl EventListener {
         Ok(followed)
     }
 
-    async fn resolve_buckets(&self) -> Result<Vec<Arc<DirectoryEntry>>, S3Error> {
+    async fn authorize_and_list_buckets(&self) -> Result<Vec<Arc<DirectoryEntry>>, S3Error> {
         let GatewayRequest { bucket, caller, .. } = &self.request;
         if !bucket.is_empty() {
             return match gate::authorize_bucket_listener(&self.gateway, &self.request, bucket).await {
@@ -268,7 +269,7 @@ impl EventListener {
     }
 
     /// Reads the new events that match the filters, grouped by bucket.
-    async fn read_events(&mut self) -> Result<Vec<(BucketId, Vec<BucketEvent>)>, S3Error> {
+    async fn read_events_and_advance_cursors(&mut self) -> Result<Vec<(BucketId, Vec<BucketEvent>)>, S3Error> {
         let mut new_events = Vec::new();
         self.is_behind = false;
         for (group, cursors) in &mut self.cursors {
@@ -306,7 +307,11 @@ impl Drop for EventListener {
 }
 
 /// Builds the notification for an event. The object's metadata is included only if the listener may read the object.
-async fn build_notification(gateway: &Gateway, request: &GatewayRequest, event: BucketEvent) -> EventNotification {
+async fn load_notification_for_listener(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    event: BucketEvent,
+) -> EventNotification {
     let look_up = async {
         event.object?;
         let version = event.version.map_or(RequestedVersion::Current, |id| RequestedVersion::Id(id.to_string()));

@@ -246,7 +246,7 @@ impl PolicyCondition {
         if let ConditionTest::Null(expected) = &self.test {
             return expected.contains(&values.is_empty());
         }
-        let passes = |value: &ConditionValue| self.matches_value(value, request) != self.is_negated;
+        let passes = |value: &ConditionValue| self.value_matches_ignoring_negation(value, request) != self.is_negated;
         if values.len() > 1 && is_object_tag_key(&self.key) {
             // Tags whose keys differ only in case: each must satisfy an Allow, and any one triggers a Deny.
             return if effect == Effect::Allow { values.iter().all(passes) } else { values.iter().any(passes) };
@@ -255,7 +255,9 @@ impl PolicyCondition {
         let mut non_empty = values.iter().filter(|value| **value != ConditionValue::from("")).peekable();
         match self.set_operator {
             SetOperator::Plain if values.is_empty() => self.if_exists || self.is_negated,
-            SetOperator::Plain => values.iter().any(|value| self.matches_value(value, request)) != self.is_negated,
+            SetOperator::Plain => {
+                values.iter().any(|value| self.value_matches_ignoring_negation(value, request)) != self.is_negated
+            }
             SetOperator::ForAllValues => non_empty.all(passes),
             SetOperator::ForAnyValue if non_empty.peek().is_none() => self.if_exists,
             SetOperator::ForAnyValue => non_empty.any(passes),
@@ -264,7 +266,7 @@ impl PolicyCondition {
 
     /// Whether a value of the request matches one of the policy's values. A value that is not of the operator's type
     /// matches none.
-    fn matches_value(&self, value: &ConditionValue, request: &PolicyRequest) -> bool {
+    fn value_matches_ignoring_negation(&self, value: &ConditionValue, request: &PolicyRequest) -> bool {
         if self.kms_names.iter().any(|name| value.with_text(|id| name.matches(kms::kms_key_name(id), request))) {
             return true;
         }

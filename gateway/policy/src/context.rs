@@ -127,7 +127,7 @@ pub(crate) fn is_object_tag_key(key: &str) -> bool {
 }
 
 impl PolicyRequest<'_> {
-    pub(super) fn action_has_key(&self, key: &str) -> bool {
+    pub(super) fn key_applies_to_action(&self, key: &str) -> bool {
         self.context.has_key.is_none_or(|has_key| has_key(self.action, key))
     }
 
@@ -144,7 +144,7 @@ impl PolicyRequest<'_> {
     pub(super) fn is_any_deferred<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
         let deferred = &self.context.deferred_prefixes;
         !deferred.is_empty()
-            && keys.any(|key| deferred.iter().any(|prefix| key.starts_with(prefix)) && self.action_has_key(key))
+            && keys.any(|key| deferred.iter().any(|prefix| key.starts_with(prefix)) && self.key_applies_to_action(key))
     }
 
     /// Whether one of these condition keys was marked as unknown.
@@ -162,7 +162,7 @@ impl PolicyRequest<'_> {
 
     /// Returns the values of a lowercase condition key. Empty if the key is absent.
     pub(super) fn condition_values(&self, key: &str) -> KeyValues<'_> {
-        if !self.action_has_key(key) {
+        if !self.key_applies_to_action(key) {
             return KeyValues::Many(Vec::new());
         }
         let mut facts = self

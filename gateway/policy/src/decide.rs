@@ -128,7 +128,7 @@ fn evaluate<'a>(
 
     // 1. An explicit Deny in any policy ends the evaluation.
     let identity_allow = evaluate_identity_policies(request, policies)?;
-    let blocking_layer = evaluate_narrowing_layers(request, policies.narrowing)?;
+    let blocking_layer = find_blocking_layer_or_deny(request, policies.narrowing)?;
     let bucket_allow = evaluate_bucket_policy(request, policies.bucket, standing)?;
 
     // 2 and 3. The request needs one permission within an account, and two across accounts.
@@ -179,15 +179,15 @@ fn evaluate_identity_policies<'a>(
     request: &PolicyRequest,
     policies: &PolicySet<'a>,
 ) -> Result<Option<DecisionReason<'a>>, DecisionReason<'a>> {
-    if !has_identity_policies(request.principal) {
+    if !can_have_identity_policies(request.principal) {
         return Ok(None);
     }
     let user = policies.user.iter().enumerate().map(|(index, policy)| (PolicySource::User(index), policy));
     let groups = policies.groups.iter().enumerate().map(|(index, policy)| (PolicySource::Group(index), policy));
-    find_first_allow(request, user.chain(groups))
+    first_allow_unless_denied(request, user.chain(groups))
 }
 
-fn has_identity_policies(caller: &Principal) -> bool {
+fn can_have_identity_policies(caller: &Principal) -> bool {
     match caller {
         Principal::User(_) | Principal::Session(_) => true,
         Principal::Anonymous | Principal::Root(_) | Principal::Service(_) | Principal::Federated(_) => false,
@@ -196,7 +196,7 @@ fn has_identity_policies(caller: &Principal) -> bool {
 
 /// Returns the index of the first layer of access key or session policies that does not allow the request, or any Deny
 /// as `Err`.
-fn evaluate_narrowing_layers<'a>(
+fn find_blocking_layer_or_deny<'a>(
     request: &PolicyRequest,
     layers: &'a [Vec<Arc<Policy>>],
 ) -> Result<Option<usize>, DecisionReason<'a>> {
@@ -204,14 +204,14 @@ fn evaluate_narrowing_layers<'a>(
     for (layer, policies) in layers.iter().enumerate() {
         let source = |policy| PolicySource::Narrowing { layer, policy };
         let policies = policies.iter().enumerate().map(|(index, policy)| (source(index), policy));
-        if find_first_allow(request, policies)?.is_none() {
+        if first_allow_unless_denied(request, policies)?.is_none() {
             blocking_layer = blocking_layer.or(Some(layer));
         }
     }
     Ok(blocking_layer)
 }
 
-fn find_first_allow<'a>(
+fn first_allow_unless_denied<'a>(
     request: &PolicyRequest,
     policies: impl Iterator<Item = (PolicySource, &'a Arc<Policy>)>,
 ) -> Result<Option<DecisionReason<'a>>, DecisionReason<'a>> {
@@ -278,7 +278,7 @@ fn require_both_accounts<'a>(
     resource_allow: Option<DecisionReason<'a>>,
 ) -> Result<DecisionReason<'a>, DecisionReason<'a>> {
     match (resource_allow, identity_allow) {
-        (Some(_), None) if has_identity_policies(caller) => Err(DecisionReason::OwnAccount),
+        (Some(_), None) if can_have_identity_policies(caller) => Err(DecisionReason::OwnAccount),
         (Some(reason), _) => Ok(reason),
         (None, Some(_)) => Err(DecisionReason::OtherAccount),
         (None, None) => Err(DecisionReason::Nothing),

@@ -21,7 +21,11 @@ pub fn has_public_read(policy: Option<&str>, bucket: &str) -> serde_json::Result
 ///
 /// # Errors
 /// The policy is not a JSON object.
-pub fn set_public_read(policy: Option<&str>, bucket: &str, is_enabled: bool) -> serde_json::Result<Option<String>> {
+pub fn policy_with_public_read_set(
+    policy: Option<&str>,
+    bucket: &str,
+    is_enabled: bool,
+) -> serde_json::Result<Option<String>> {
     let (mut document, mut statements) = split_statements(policy)?;
     if statements.iter().any(|statement| grants_public_read(statement, bucket)) == is_enabled {
         return Ok(policy.map(str::to_owned));
@@ -34,7 +38,8 @@ pub fn set_public_read(policy: Option<&str>, bucket: &str, is_enabled: bool) -> 
         }
         statements.push(public_read);
     } else {
-        statements = statements.into_iter().flat_map(|statement| remove_public_read(statement, bucket)).collect();
+        statements =
+            statements.into_iter().flat_map(|statement| statements_without_public_read(statement, bucket)).collect();
     }
     if statements.is_empty() {
         return Ok(None);
@@ -52,7 +57,7 @@ fn split_statements(policy: Option<&str>) -> serde_json::Result<(Map<String, Val
 
 /// Keeps every other pair of action and resource. A statement that has both other actions and other resources becomes
 /// two.
-fn remove_public_read(mut statement: Value, bucket: &str) -> Vec<Value> {
+fn statements_without_public_read(mut statement: Value, bucket: &str) -> Vec<Value> {
     if !grants_public_read(&statement, bucket) {
         return vec![statement];
     }

@@ -15,7 +15,7 @@ const MAX_RESOURCE_LEN: usize = 63 + 1 + 1_024;
 
 impl PolicyStatement {
     /// Whether an Allow applies to every resource that `request` stands for, or a Deny may apply to one.
-    pub(super) fn applies_to_every_resource(&self, request: &PolicyRequest) -> bool {
+    pub(super) fn allows_all_or_may_deny_some(&self, request: &PolicyRequest) -> bool {
         let is_deny = self.effect == Effect::Deny;
         let is_undecided =
             |key: &str| varies_between_resources(key, request) || request.is_any_unknown(std::iter::once(key));
@@ -36,7 +36,7 @@ impl PolicyStatement {
 /// Whether the value of a lowercase condition key can differ between the resources.
 fn varies_between_resources(key: &str, request: &PolicyRequest) -> bool {
     (key == "s3:versionid" || key.starts_with("s3:existingobjecttag/"))
-        && request.action_has_key(key)
+        && request.key_applies_to_action(key)
         && request.condition_values(key).as_slice().len() != 1
 }
 

@@ -55,7 +55,7 @@ impl PolicyStatement {
     pub(super) fn match_request(&self, request: &PolicyRequest) -> Option<PrincipalMatch> {
         let grantee = self.match_principal_and_action(request.principal, request.action)?;
         if request.context.is_for_every_resource {
-            return self.applies_to_every_resource(request).then_some(grantee);
+            return self.allows_all_or_may_deny_some(request).then_some(grantee);
         }
         // If a value is not known yet, an Allow provisionally applies and a Deny does not.
         let is_allow = self.effect == Effect::Allow;

@@ -17,7 +17,7 @@ pub struct SettingDescription {
     pub subresource: Option<&'static str>,
 }
 
-pub const fn setting_names(setting: BucketSetting) -> SettingDescription {
+pub const fn setting_name_and_subresource(setting: BucketSetting) -> SettingDescription {
     let (name, subresource) = match setting {
         BucketSetting::Policy => ("policy", Some("policy")),
         BucketSetting::PublicAccessBlock => ("public_access_block", Some("publicAccessBlock")),

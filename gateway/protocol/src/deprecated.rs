@@ -10,7 +10,9 @@ use cairn_storage_base::types::UserId;
 use http::{HeaderMap, Response};
 
 use crate::acl::{Acl, AclCaller, AclPermission, CannedAcl, Grantee, ObjectOwnership, RequestedAcl};
-use crate::auth::{AuthError, AwsChunkedDecoder, SignatureLocation, SignatureRules, SignedRequest};
+use crate::auth::{
+    AuthError, AwsChunkedDecoder, PayloadEncoding, SignatureLocation, SignatureRules, SignedRequest, SigningKeyCache,
+};
 use crate::checksum::RequestedChecksum;
 use crate::cors::{CorsConfiguration, CorsRequest, CorsRule};
 use crate::error::{Code, S3Error};
@@ -28,9 +30,9 @@ impl Acl {
         self.encode_unless_default(owner)
     }
 
-    #[deprecated(note = "renamed to `decode_or_owner_only`")]
+    #[deprecated(note = "renamed to `decode_or_owner_only_if_absent`")]
     pub fn decode(bytes: Option<&Bytes>, owner: UserId) -> Self {
-        Self::decode_or_owner_only(bytes, owner)
+        Self::decode_or_owner_only_if_absent(bytes, owner)
     }
 
     #[deprecated(note = "renamed to `owner_only`")]
@@ -43,9 +45,9 @@ impl Acl {
         self.allows(caller, required)
     }
 
-    #[deprecated(note = "renamed to `allows_ignoring_user`")]
+    #[deprecated(note = "renamed to `allows_without_grants_to_user`")]
     pub fn grants_without(&self, ignored_user: Option<UserId>, caller: AclCaller, required: AclPermission) -> bool {
-        self.allows_ignoring_user(ignored_user, caller, required)
+        self.allows_without_grants_to_user(ignored_user, caller, required)
     }
 
     #[deprecated(note = "renamed to `to_grant_headers`")]
@@ -257,6 +259,11 @@ impl SignatureRules {
 }
 
 impl SignedRequest {
+    #[deprecated(note = "renamed to `verify_with_signing_key_cache`")]
+    pub fn verify_cached(&self, secret: &str, cache: &SigningKeyCache) -> Result<PayloadEncoding, AuthError> {
+        self.verify_with_signing_key_cache(secret, cache)
+    }
+
     #[deprecated(note = "renamed to `signature_location`")]
     pub fn place(&self) -> SignatureLocation {
         self.signature_location()

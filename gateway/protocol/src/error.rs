@@ -318,7 +318,7 @@ impl std::fmt::Display for S3Error {
 impl std::error::Error for S3Error {}
 
 /// Returns `ServiceUnavailable` for a request that lost a race with other clients, and may be repeated.
-pub fn lost_race_error(message: Option<&str>) -> S3Error {
+pub fn record_lost_race_error(message: Option<&str>) -> S3Error {
     mark_client_caused();
     S3Error { message: message.map(str::to_owned), ..Code::ServiceUnavailable.into() }
 }

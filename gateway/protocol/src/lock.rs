@@ -212,7 +212,7 @@ pub fn insert_lock_headers(headers: &mut HeaderMap, label: Option<&Bytes>) {
     if label.is_none() {
         return;
     }
-    let VersionLock { legal_hold, retention } = VersionLock::decode(label);
+    let VersionLock { legal_hold, retention } = VersionLock::decode_or_lock_forever(label);
     if let Some(legal_hold) = legal_hold {
         headers
             .insert(HeaderName::from_static(LEGAL_HOLD_HEADER), HeaderValue::from_static(legal_hold_name(legal_hold)));
@@ -304,8 +304,9 @@ mod tests {
             <Mode>GOVERNANCE</Mode><Days>2</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
         let lock = read_lock_configuration(document).unwrap();
         assert_eq!(BucketObjectLock::decode(&lock.encode()), lock);
-        let label =
-            |requested: RequestedLock| VersionLock::decode(requested.encode_for_object(Some(&lock), 5).as_ref());
+        let label = |requested: RequestedLock| {
+            VersionLock::decode_or_lock_forever(requested.encode_for_object(Some(&lock), 5).as_ref())
+        };
         let default_retention = Retention { mode: LockMode::Governance, until_ms: 1_000 + 2 * DAY_MS };
         assert_eq!(label(RequestedLock::default()).retention, Some(default_retention));
         let explicit = Retention { mode: LockMode::Compliance, until_ms: 7 };

@@ -24,7 +24,7 @@ pub const MAX_KEYS: u32 = 1_000;
 
 /// Parses `max-keys` or a similar parameter. An absent or empty value means 1,000, which is also the cap. Fails with
 /// `InvalidArgument` if it is negative or not an integer.
-pub fn parse_page_limit(query: &RequestParams, name: &'static str) -> Result<u32, S3Error> {
+pub fn parse_capped_page_limit(query: &RequestParams, name: &'static str) -> Result<u32, S3Error> {
     let Some(text) = query.get(name).filter(|text| !text.is_empty()) else {
         return Ok(MAX_KEYS);
     };

@@ -9,7 +9,7 @@ use cairn_storage_api::meta::record::{BucketSetting, ChunkEntry, ObjectAttribute
 use cairn_storage_base::types::{BucketId, GroupId, UnixMillis, UploadId, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
-use crate::bucket_settings::setting_names;
+use crate::bucket_settings::setting_name_and_subresource;
 
 /// The longest request, in bytes: enough for all settings of a bucket at their largest.
 pub const MAX_RESTORE_REQUEST_LEN: usize = 6 << 20;
@@ -192,6 +192,6 @@ impl SettingRestorePhase {
     pub fn omitted_setting_name(setting: BucketSetting) -> Option<&'static str> {
         let is_reported = Self::for_setting(setting) == Self::Never
             && !matches!(setting, BucketSetting::Listened | BucketSetting::Fork);
-        is_reported.then_some(setting_names(setting).name)
+        is_reported.then_some(setting_name_and_subresource(setting).name)
     }
 }

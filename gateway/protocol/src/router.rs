@@ -42,7 +42,7 @@ pub fn find_operation(
         return Err(missing_parameter_error("uploadId"));
     }
     if !matches!(*method, Method::GET | Method::HEAD)
-        && let Some(name) = find_unknown_parameter(query, subresource, spec.required)
+        && let Some(name) = find_unknown_valueless_parameter(query, subresource, spec.required)
     {
         return Err(not_implemented_error(name));
     }
@@ -96,7 +96,11 @@ fn is_amz_parameter(name: &str) -> bool {
 }
 
 /// Returns the first unknown parameter that has no value.
-fn find_unknown_parameter<'a>(query: &'a RequestParams, subresource: &str, required: Option<&str>) -> Option<&'a str> {
+fn find_unknown_valueless_parameter<'a>(
+    query: &'a RequestParams,
+    subresource: &str,
+    required: Option<&str>,
+) -> Option<&'a str> {
     let is_unknown = |name: &str| {
         name != subresource && Some(name) != required && !MAY_BE_EMPTY.contains(&name) && !is_amz_parameter(name)
     };

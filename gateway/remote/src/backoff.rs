@@ -22,12 +22,12 @@ pub struct ThrottleBackoff {
 impl ThrottleBackoff {
     /// Waits and returns true if `error` is throttling and the request has retries left.
     pub async fn wait_if_throttled(&mut self, error: &anyhow::Error) -> bool {
-        let Some(delay) = self.next_delay_if_throttled(error) else { return false };
+        let Some(delay) = self.claim_retry_delay_if_throttled(error) else { return false };
         tokio::time::sleep(with_jitter(delay)).await;
         true
     }
 
-    fn next_delay_if_throttled(&mut self, error: &anyhow::Error) -> Option<Duration> {
+    fn claim_retry_delay_if_throttled(&mut self, error: &anyhow::Error) -> Option<Duration> {
         if !is_throttled(error) || self.retries == MAX_RETRIES {
             return None;
         }
@@ -49,7 +49,7 @@ mod tests {
         let error =
             anyhow::anyhow!(ErrorResponse { status, code: code.to_owned(), retry_after, ..ErrorResponse::default() });
         let mut backoff = ThrottleBackoff::default();
-        std::iter::from_fn(|| backoff.next_delay_if_throttled(&error)).collect()
+        std::iter::from_fn(|| backoff.claim_retry_delay_if_throttled(&error)).collect()
     }
 
     #[test]

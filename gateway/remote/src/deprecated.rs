@@ -4,20 +4,31 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::HeaderMap;
 use reqwest::{Body, Response};
 
-use crate::{RemoteRequest, RemoteStore, StoreProduct};
+use crate::{RawRequest, RemoteRequest, RemoteStore, StoreProduct};
 
 impl RemoteStore {
+    #[deprecated(note = "renamed to `send_raw_correcting_signature`")]
+    pub fn send_raw<'a>(
+        &'a self,
+        request: &'a RawRequest,
+        timeout: Duration,
+        may_learn_region: bool,
+    ) -> BoxFuture<'a, Result<Response>> {
+        self.send_raw_correcting_signature(request, timeout, may_learn_region)
+    }
+
     #[deprecated(note = "renamed to `send_with_retries`")]
     pub async fn send(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
         self.send_with_retries(request, body).await
     }
 
-    #[deprecated(note = "renamed to `get_with_len`")]
+    #[deprecated(note = "renamed to `send_expecting_len`")]
     pub async fn read(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
-        self.get_with_len(request, len).await
+        self.send_expecting_len(request, len).await
     }
 
     #[deprecated(note = "renamed to `get_once`")]

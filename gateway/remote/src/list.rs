@@ -164,7 +164,7 @@ impl<'a> BucketLister<'a> {
         if self.with_metadata {
             let buffered_len = self.buffered.len();
             let folders_len = self.folders.len();
-            match self.request_page(page_query.clone(), true).await {
+            match self.fetch_page_into_buffer(page_query.clone(), true).await {
                 Err(error) if !is_transient(&error) => {}
                 result => return result,
             }
@@ -172,10 +172,14 @@ impl<'a> BucketLister<'a> {
             self.buffered.truncate(buffered_len);
             self.folders.truncate(folders_len);
         }
-        self.request_page(page_query, false).await
+        self.fetch_page_into_buffer(page_query, false).await
     }
 
-    async fn request_page(&mut self, page_query: Vec<(&'static str, String)>, with_metadata: bool) -> Result<()> {
+    async fn fetch_page_into_buffer(
+        &mut self,
+        page_query: Vec<(&'static str, String)>,
+        with_metadata: bool,
+    ) -> Result<()> {
         let (kind, root) = match self.has_versions {
             true => (("versions", String::new()), "ListVersionsResult"),
             false => (("list-type", "2".to_owned()), "ListBucketResult"),
@@ -256,7 +260,9 @@ fn read_entry(
             "VersionId" => version.id = reader.read_text_and_leave()?,
             "ETag" => version.etag = reader.read_text_and_leave()?.trim_matches('"').to_owned(),
             "Size" => version.size = reader.read_text_and_leave()?.parse().unwrap_or(u64::MAX),
-            "LastModified" => (version.modified, version.modified_ms) = parse_unix_time(&reader.read_text_and_leave()?),
+            "LastModified" => {
+                (version.modified, version.modified_ms) = parse_rfc_3339_secs_and_ms(&reader.read_text_and_leave()?)
+            }
             "CairnLineage" => version.lineage = Some(reader.read_text_and_leave()?),
             "CairnRetention" => version.retention = Some(reader.read_text_and_leave()?),
             "UserMetadata" if with_metadata => {
@@ -295,7 +301,7 @@ fn decode_key(text: &str) -> String {
 }
 
 /// Parses a time into seconds and milliseconds since 1970.
-fn parse_unix_time(text: &str) -> (i64, u64) {
+fn parse_rfc_3339_secs_and_ms(text: &str) -> (i64, u64) {
     let time = OffsetDateTime::parse(text, &Rfc3339).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     (time.unix_timestamp(), u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
 }

@@ -141,7 +141,7 @@ impl RemoteStore {
     /// # Errors
     /// As [`Self::send_with_retries`].
     #[inline(never)]
-    pub fn send_raw<'a>(
+    pub fn send_raw_correcting_signature<'a>(
         &'a self,
         request: &'a RawRequest,
         timeout: Duration,
@@ -195,7 +195,7 @@ impl RemoteStore {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            // That error names the right region, which `Self::read_error_response` has stored for the next attempt.
+            // That error names the right region, which `Self::read_error_and_learn_region` has stored for the next attempt.
             let is_wrong_region = s3_error_code(&error) == Some("AuthorizationHeaderMalformed");
             if (is_wrong_region && std::mem::take(&mut may_learn_region)) || backoff.wait_if_throttled(&error).await {
                 continue;
@@ -212,7 +212,7 @@ impl RemoteStore {
     ///
     /// # Errors
     /// As [`Self::send_with_retries`], or the response has a different length.
-    pub async fn get_with_len(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
+    pub async fn send_expecting_len(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
         let response = self.send_with_retries(request, b"").await?;
         ensure!(
             response.content_length().is_none_or(|reported| reported == len),
@@ -221,7 +221,7 @@ impl RemoteStore {
         Ok(response)
     }
 
-    /// Like [`Self::get_with_len`], without retries and without checking the length.
+    /// Like [`Self::send_expecting_len`], without retries and without checking the length.
     ///
     /// # Errors
     /// As [`Self::send_with_retries`].
@@ -285,7 +285,11 @@ impl RemoteStore {
         let query =
             presigned_query(&unsigned, self.credentials(), &self.signing_rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
         url.set_query(Some(&query));
-        self.execute(self.client.request(request.method.clone(), url).headers(headers), Some(NO_RETRY_TIMEOUT)).await
+        self.send_and_learn_region(
+            self.client.request(request.method.clone(), url).headers(headers),
+            Some(NO_RETRY_TIMEOUT),
+        )
+        .await
     }
 
     /// Returns a client for the same store with other credentials, and with another region if one is given.
@@ -371,11 +375,11 @@ impl RemoteStore {
         let signed = build_signature_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
         headers.extend(signed);
         headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
-        self.execute(self.client.request(method.clone(), url).headers(headers).body(body), timeout).await
+        self.send_and_learn_region(self.client.request(method.clone(), url).headers(headers).body(body), timeout).await
     }
 
     /// Sends a request that has `timeout` to complete, or else an idle timeout.
-    async fn execute(&self, request: RequestBuilder, timeout: Option<Duration>) -> Result<Response> {
+    async fn send_and_learn_region(&self, request: RequestBuilder, timeout: Option<Duration>) -> Result<Response> {
         let no_response = || format!("no response from {}", self.base_url);
         let response = match (&self.transport, timeout) {
             (Some(transport), _) => transport.send(to_in_process_request(request.build()?)?).await?.into(),
@@ -399,10 +403,10 @@ impl RemoteStore {
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(self.read_error_response(response).await)
+        Err(self.read_error_and_learn_region(response).await)
     }
 
-    async fn read_error_response(&self, response: Response) -> anyhow::Error {
+    async fn read_error_and_learn_region(&self, response: Response) -> anyhow::Error {
         let status = response.status();
         let headers = response.headers().clone();
         let (error, region) =
@@ -421,7 +425,7 @@ impl RemoteStore {
         let path = "/".to_owned();
         let query = "max-buckets=1".to_owned();
         let request = RawRequest { method: Method::GET, path, query, headers: HeaderMap::new(), body: Bytes::new() };
-        self.send_raw(&request, timeout, true).await?;
+        self.send_raw_correcting_signature(&request, timeout, true).await?;
         Ok(self.region.read().clone())
     }
 

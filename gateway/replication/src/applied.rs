@@ -36,7 +36,7 @@ enum AttributeStatus {
 ///
 /// # Errors
 /// [`ReplicationFailure::Unsupported`] if the copy lacks its encryption or lock. It is then deleted.
-pub(crate) async fn verify_uploaded_copy(
+pub(crate) async fn verify_copy_or_delete_unprotected(
     route: &ReplicationRoute,
     key: &str,
     written: &WrittenCopy,
@@ -56,7 +56,7 @@ pub(crate) async fn verify_uploaded_copy(
             Ok(_) => return Err(delete_unprotected_copy(route, key, written, "server-side encryption").await),
         }
     }
-    match read_back_lock(route, copy_id, &object.lock).await? {
+    match verify_lock_at_destination(route, copy_id, &object.lock).await? {
         AttributeStatus::Ignored => Err(delete_unprotected_copy(route, key, written, "Object Lock").await),
         AttributeStatus::Denied => Ok(Some(UNREADABLE_LOCK_MESSAGE)),
         AttributeStatus::Applied => {
@@ -74,7 +74,7 @@ pub(crate) async fn verify_updated_copy(
     if route.link.store.is_cairn() {
         return Ok(());
     }
-    Err(ReplicationFailure::unsupported(match read_back_lock(route, copy_id, &object.lock).await? {
+    Err(ReplicationFailure::unsupported(match verify_lock_at_destination(route, copy_id, &object.lock).await? {
         AttributeStatus::Ignored => "the target ignored a change of the version's Object Lock",
         AttributeStatus::Denied => UNREADABLE_LOCK_MESSAGE,
         AttributeStatus::Applied if read_back_lacks_tags(route, copy_id, &object.tags).await? => MISSING_TAGS_MESSAGE,
@@ -118,7 +118,7 @@ async fn delete_unprotected_copy(
     }
 }
 
-async fn read_back_lock(
+async fn verify_lock_at_destination(
     route: &ReplicationRoute,
     copy_id: CopyId<'_>,
     expected: &VersionLock,
@@ -126,11 +126,11 @@ async fn read_back_lock(
     let mut status = AttributeStatus::Applied;
     if let Some(expected) = expected.retention {
         let is_applied = |body: &[u8]| matches!(lock::parse_retention_xml(body, 0), Ok(Some(actual)) if retention_covers(actual, expected));
-        status = read_back_subresource(route, copy_id, "retention", is_applied).await?;
+        status = verify_subresource_applied(route, copy_id, "retention", is_applied).await?;
     }
     if expected.legal_hold == Some(true) {
         let is_applied = |body: &[u8]| lock::read_legal_hold(body).unwrap_or(false);
-        status = status.max(read_back_subresource(route, copy_id, "legal-hold", is_applied).await?);
+        status = status.max(verify_subresource_applied(route, copy_id, "legal-hold", is_applied).await?);
     }
     Ok(status)
 }
@@ -150,10 +150,10 @@ async fn read_back_lacks_tags(
     let contains_expected = |actual: TagSet| expected.iter().all(|tag| actual.iter().any(|actual| actual == tag));
     let is_applied = |body: &[u8]| parse_tagging_xml(body, TaggedResource::Object).is_ok_and(contains_expected);
     Ok(!expected.is_empty()
-        && read_back_subresource(route, copy_id, "tagging", is_applied).await? == AttributeStatus::Ignored)
+        && verify_subresource_applied(route, copy_id, "tagging", is_applied).await? == AttributeStatus::Ignored)
 }
 
-async fn read_back_subresource(
+async fn verify_subresource_applied(
     route: &ReplicationRoute,
     copy_id: CopyId<'_>,
     subresource: &str,

@@ -21,7 +21,7 @@ use crate::route::SenderContext;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether `bucket` may write to the destination regardless of who owns that.
-pub(crate) async fn is_destination_approved(
+pub(crate) async fn fetch_is_destination_approved(
     context: &SenderContext,
     group: GroupId,
     bucket: &BucketRecord,
@@ -39,17 +39,17 @@ pub(crate) async fn is_destination_approved(
 ///
 /// # Errors
 /// The target is unavailable, does not accept its keys, or lacks the bucket.
-pub(crate) async fn is_destination_owned_by(
+pub(crate) async fn probe_destination_owned_by(
     store: &RemoteStore,
     destination: &ReplicationDestination,
     owner: UserId,
 ) -> Result<bool> {
-    Ok(accepts_expected_owner(store, destination, owner).await?
-        && !accepts_expected_owner(store, destination, UserId::random()).await?)
+    Ok(probe_accepts_expected_owner(store, destination, owner).await?
+        && !probe_accepts_expected_owner(store, destination, UserId::random()).await?)
 }
 
 /// Sends a listing, because the response to a HEAD has no error code.
-async fn accepts_expected_owner(
+async fn probe_accepts_expected_owner(
     store: &RemoteStore,
     destination: &ReplicationDestination,
     owner: UserId,

@@ -68,13 +68,18 @@ pub(crate) async fn upload_and_verify_copy(
     headers: HeaderMap,
 ) -> Result<WrittenCopy, ReplicationFailure> {
     if object.lock.retention.is_some() || object.lock.legal_hold == Some(true) {
-        preflight::check_object_lock_enabled(route).await?;
+        preflight::probe_target_has_object_lock(route).await?;
     }
     let mut plan = UploadPlan::for_object(source, object, headers).await?;
-    let written = upload_with_fallbacks(route, source, object, entry, &mut plan).await?;
-    let lacking =
-        applied::verify_uploaded_copy(route, source.key(), &written, object, plan.headers.contains_key(SSE_HEADER))
-            .await?;
+    let written = upload_dropping_rejected_options(route, source, object, entry, &mut plan).await?;
+    let lacking = applied::verify_copy_or_delete_unprotected(
+        route,
+        source.key(),
+        &written,
+        object,
+        plan.headers.contains_key(SSE_HEADER),
+    )
+    .await?;
     let lacks_tags = !object.tags.is_empty() && !plan.headers.contains_key(TAGGING_HEADER);
     Ok(WrittenCopy {
         shortfall: lacking.or(lacks_tags.then_some(applied::MISSING_TAGS_MESSAGE)).map(str::to_owned),
@@ -83,7 +88,7 @@ pub(crate) async fn upload_and_verify_copy(
 }
 
 /// Removes optional properties from `plan`, one at a time, until the target accepts the upload.
-async fn upload_with_fallbacks(
+async fn upload_dropping_rejected_options(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     object: &SourceObject,
@@ -141,9 +146,9 @@ async fn preflight_and_upload(
     entry: &ReplicationEntry,
     plan: &UploadPlan,
 ) -> Result<WrittenCopy, ReplicationFailure> {
-    preflight::check_encryption_applied(route, source.key(), &plan.headers).await?;
+    preflight::probe_encryption_by_trial_upload(route, source.key(), &plan.headers).await?;
     if entry.failed && plan.parts.is_none() && object.record.size > MAX_BLIND_RETRY_LEN {
-        preflight::check_headers_accepted(route, source.key(), &plan.headers).await?;
+        preflight::probe_headers_by_trial_upload(route, source.key(), &plan.headers).await?;
     }
     upload_object(route, source, object, plan).await
 }

@@ -10,7 +10,7 @@ use crate::deliver::upload_and_verify_copy;
 use crate::failure::ReplicationFailure;
 use crate::lookup::{self, CopyLookup};
 use crate::route::ReplicationRoute;
-use crate::source::{QueuedVersionSummary, SourceVersion, is_version_deleted};
+use crate::source::{QueuedVersionSummary, SourceVersion, fetch_is_version_deleted};
 use crate::upload::WrittenCopy;
 use crate::{metadata, preflight};
 
@@ -19,28 +19,28 @@ pub(crate) async fn send_entry(
     route: &ReplicationRoute,
     entry: &ReplicationEntry,
 ) -> Result<(SendOutcome, Option<WrittenCopy>), ReplicationFailure> {
-    let result = read_and_send(route, entry).await;
-    if matches!(result, Err(ReplicationFailure::Source(_))) && is_version_deleted(route, &entry.id).await {
+    let result = replicate_version_or_metadata(route, entry).await;
+    if matches!(result, Err(ReplicationFailure::Source(_))) && fetch_is_version_deleted(route, &entry.id).await {
         return Ok((SendOutcome::Gone, None));
     }
     result
 }
 
-async fn read_and_send(
+async fn replicate_version_or_metadata(
     route: &ReplicationRoute,
     entry: &ReplicationEntry,
 ) -> Result<(SendOutcome, Option<WrittenCopy>), ReplicationFailure> {
     let source = SourceVersion::authorize_and_open(route, &entry.id).await?;
     let Some(summary) = source.load_summary().await? else { return Ok((SendOutcome::Gone, None)) };
-    preflight::check_key_preserved(route, source.key()).await?;
-    match lookup::find_remote_copy(route, entry, summary.lineage.as_ref()).await? {
+    preflight::probe_target_preserves_odd_key(route, source.key()).await?;
+    match lookup::probe_copy_and_record_site(route, entry, summary.lineage.as_ref()).await? {
         CopyLookup::Present(copy) => {
             if !summary.is_marker {
                 metadata::merge_copy_metadata(route, &source, &source.load_object_metadata().await?, &copy).await?;
             }
             return Ok((SendOutcome::Done { remote_version: copy.version }, None));
         }
-        CopyLookup::Absent(site) if is_deleted_at_destination(route, &source, entry, &summary, site).await? => {
+        CopyLookup::Absent(site) if probe_deleted_at_destination(route, &source, entry, &summary, site).await? => {
             if source.fetch_is_current().await? {
                 return Err(ReplicationFailure::unsupported(
                     "the version was written at the target, and permanently deleted there",
@@ -73,7 +73,7 @@ async fn read_and_send(
 
 /// Whether the destination, which lacks a version, has deleted it on purpose. It has if it wrote the version. If it wrote
 /// and deleted the key's newest version, this one is withheld too, because it would take that one's place.
-async fn is_deleted_at_destination(
+async fn probe_deleted_at_destination(
     route: &ReplicationRoute,
     source: &SourceVersion<'_>,
     entry: &ReplicationEntry,
@@ -85,7 +85,7 @@ async fn is_deleted_at_destination(
         return Ok(true);
     }
     let newest = source.load_newest().await?.as_ref().map(Lineage::from_record).filter(is_from_destination);
-    Ok(matches!(lookup::find_remote_copy(route, entry, newest.as_ref()).await?, CopyLookup::Absent(_)))
+    Ok(matches!(lookup::probe_copy_and_record_site(route, entry, newest.as_ref()).await?, CopyLookup::Absent(_)))
 }
 
 async fn send_object(
@@ -98,7 +98,7 @@ async fn send_object(
     // The revisions must be those of the tags and lock that are sent.
     let lineage = summary.lineage.map(|_| Lineage::from_record(&object.record));
     let mut headers = object.upload_headers(entry.storage_class.as_deref())?;
-    headers.extend(source.origin_headers(entry, object.record.modified_ms, lineage).await?);
+    headers.extend(source.load_replica_origin_headers(entry, object.record.modified_ms, lineage).await?);
     let written = Box::pin(upload_and_verify_copy(route, source, &object, entry, headers)).await?;
     // Cairn ignores a repeat, along with any tags or lock that have changed since the version first arrived. It is
     // recognized here by its version ids, because a proxy may replace the `Server` header.
@@ -109,7 +109,7 @@ async fn send_object(
             || current.retention_changed
     });
     if ignores_repeats && has_changed && lookup::may_exist_at_destination(entry) {
-        match lookup::find_remote_copy(route, entry, lineage.as_ref()).await? {
+        match lookup::probe_copy_and_record_site(route, entry, lineage.as_ref()).await? {
             CopyLookup::Present(copy) => metadata::merge_copy_metadata(route, source, &object, &copy).await?,
             CopyLookup::Unknown => {
                 metadata::overwrite_copy_metadata(route, source, &object, written.version.as_deref()).await?
@@ -126,7 +126,7 @@ async fn send_delete_marker(
     entry: &ReplicationEntry,
     summary: &QueuedVersionSummary,
 ) -> Result<WrittenCopy, ReplicationFailure> {
-    let headers = source.origin_headers(entry, summary.modified_ms, summary.lineage).await?;
+    let headers = source.load_replica_origin_headers(entry, summary.modified_ms, summary.lineage).await?;
     let request = RemoteRequest { headers, ..route.build_request(Method::DELETE, source.key()) };
     match route.send_once(&request, Vec::new()).await {
         Ok(response) => Ok(WrittenCopy { etag: None, ..WrittenCopy::from_headers(response.headers()) }),

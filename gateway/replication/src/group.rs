@@ -115,7 +115,7 @@ impl GroupWatcher {
         self.gauges.export_backlogs(&backlogs);
         let scanning_buckets: HashSet<_> =
             backlogs.iter().filter(|backlog| backlog.scanning).map(|backlog| backlog.bucket).collect();
-        let has_work = self.update_sessions(backlogs);
+        let has_work = self.feed_and_start_sessions(backlogs);
         let mut has_scanned = false;
         for bucket in &scanning_buckets {
             let command = commands::Scan { bucket: *bucket, limit: SCAN_LIMIT };
@@ -134,7 +134,7 @@ impl GroupWatcher {
 
     /// Passes each session its backlogs, and starts the missing sessions. Returns whether there are entries that this
     /// process may send.
-    fn update_sessions(&mut self, backlogs: Vec<ReplicationBacklog>) -> bool {
+    fn feed_and_start_sessions(&mut self, backlogs: Vec<ReplicationBacklog>) -> bool {
         let mut buckets: HashMap<BucketId, Vec<ReplicationBacklog>> = HashMap::new();
         for backlog in backlogs {
             if self.context.allowed_link(&backlog.destination.target, &backlog.bucket_name).is_some() {
@@ -150,7 +150,12 @@ impl GroupWatcher {
         self.lease_retry_at.retain(|_, retry_at| *retry_at > now);
         for (bucket, backlogs) in buckets.into_iter().filter(|(bucket, _)| !self.lease_retry_at.contains_key(bucket)) {
             let (channel, backlogs) = watch::channel(backlogs);
-            let task = self.tasks.spawn(session::run_session(self.context.clone(), self.group, bucket, backlogs));
+            let task = self.tasks.spawn(session::lease_bucket_and_send_queues(
+                self.context.clone(),
+                self.group,
+                bucket,
+                backlogs,
+            ));
             self.sessions.insert(bucket, (task.id(), channel));
         }
         has_work

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::replication::ReplicationBacklog;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::approval::{is_destination_approved, is_destination_owned_by};
+use crate::approval::{fetch_is_destination_approved, probe_destination_owned_by};
 use crate::queue;
 use crate::route::ReplicationRoute;
 
@@ -34,7 +34,7 @@ pub(crate) async fn send_when_approved(
     let approval_changed = async {
         loop {
             sleep(MAX_CHECK_INTERVAL).await;
-            if is_destination_approved(&context, group, &bucket, &destination)
+            if fetch_is_destination_approved(&context, group, &bucket, &destination)
                 .await
                 .is_ok_and(|approved| approved != was_approved)
             {
@@ -52,7 +52,7 @@ pub(crate) async fn send_when_approved(
 async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Receiver<Vec<ReplicationBacklog>>) -> bool {
     let mut interval = MIN_CHECK_INTERVAL;
     while backlogs.borrow().iter().any(|backlog| backlog.destination == route.destination && backlog.entries > 0) {
-        let cause = match check_approval_and_set_owner(route).await {
+        let cause = match authorize_and_set_expected_owner(route).await {
             Ok(true) => return true,
             Ok(false) => "the destination is not approved",
             Err(_) => "the destination could not be checked",
@@ -70,11 +70,11 @@ async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Recei
 }
 
 /// Returns whether the queue may be sent, and sets [`ReplicationRoute::expected_owner`] accordingly.
-async fn check_approval_and_set_owner(route: &mut ReplicationRoute) -> Result<bool> {
-    if is_destination_approved(&route.context, route.group, &route.bucket, &route.destination).await? {
+async fn authorize_and_set_expected_owner(route: &mut ReplicationRoute) -> Result<bool> {
+    if fetch_is_destination_approved(&route.context, route.group, &route.bucket, &route.destination).await? {
         route.expected_owner = None;
         return Ok(true);
     }
     route.expected_owner = Some(expected_owner_header(route.bucket.owner)?);
-    is_destination_owned_by(&route.link.store, &route.destination, route.bucket.owner).await
+    probe_destination_owned_by(&route.link.store, &route.destination, route.bucket.owner).await
 }

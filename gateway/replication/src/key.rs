@@ -6,7 +6,7 @@ use cairn_storage_base::types::ClusterLevel;
 use crate::entry::send_entry;
 use crate::failure::ReplicationFailure;
 use crate::route::ReplicationRoute;
-use crate::source::is_version_deleted;
+use crate::source::fetch_is_version_deleted;
 use crate::upload::WrittenCopy;
 
 /// The result of sending the entries of one key.
@@ -25,7 +25,7 @@ pub(crate) struct KeySendResult {
 pub(crate) async fn send_key_entries(route: &ReplicationRoute, entries: Vec<ReplicationEntry>) -> KeySendResult {
     let mut result = KeySendResult::default();
     for entry in entries.into_iter().take_while(|_| !route.context.shutdown.is_cancelled()) {
-        if let Err(failure) = send_and_report(route, &entry, &mut result).await {
+        if let Err(failure) = send_entry_and_commit_outcome(route, &entry, &mut result).await {
             let ends_key = entry.change != ReplicationChange::Metadata || failure.suggests_outage();
             result.failed = Some((entry, failure));
             if ends_key {
@@ -36,7 +36,7 @@ pub(crate) async fn send_key_entries(route: &ReplicationRoute, entries: Vec<Repl
     result
 }
 
-async fn send_and_report(
+async fn send_entry_and_commit_outcome(
     route: &ReplicationRoute,
     entry: &ReplicationEntry,
     result: &mut KeySendResult,
@@ -49,7 +49,7 @@ async fn send_and_report(
     if !can_refuse
         && entry.failed
         && route.link.postponed.contains(attempt)
-        && !is_version_deleted(route, &entry.id).await
+        && !fetch_is_version_deleted(route, &entry.id).await
     {
         return Err(ReplicationFailure::Postponed);
     }

@@ -32,7 +32,7 @@ pub(crate) fn may_exist_at_destination(entry: &ReplicationEntry) -> bool {
 }
 
 /// Looks for the copy of an entry's version. For a new write that is done only now and then, to learn the site id.
-pub(crate) async fn find_remote_copy(
+pub(crate) async fn probe_copy_and_record_site(
     route: &ReplicationRoute,
     entry: &ReplicationEntry,
     source_lineage: Option<&Lineage>,

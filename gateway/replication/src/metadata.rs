@@ -95,7 +95,7 @@ impl<'a> CopyUpdater<'a> {
         copy_retention: Option<Retention>,
     ) -> Result<(), ReplicationFailure> {
         let in_force = copy_retention.filter(|current| current.until_ms > now_ms());
-        let Some(retention) = requested.and_then(|requested| requested.stricter_retention_for_copy(in_force)) else {
+        let Some(retention) = requested.and_then(|requested| requested.strictest_if_copy_is_weaker(in_force)) else {
             return Ok(());
         };
         let mut document = XmlDocument::new("Retention");
@@ -148,7 +148,7 @@ mod tests {
             (governance(2), compliance(1), compliance(2)),
         ] {
             assert_eq!(
-                requested.unwrap().stricter_retention_for_copy(copy_retention),
+                requested.unwrap().strictest_if_copy_is_weaker(copy_retention),
                 sent,
                 "{copy_retention:?} {requested:?}"
             );

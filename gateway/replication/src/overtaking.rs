@@ -59,7 +59,13 @@ impl OvertakingWatchlist {
     }
 
     /// Records that `entry` wrote `etag`. `is_repeat` tells that an earlier request for it may still be under way.
-    pub(crate) fn record_write(&mut self, entry: ReplicationEntry, etag: CurrentEtag, is_repeat: bool, now: Instant) {
+    pub(crate) fn track_write_if_overtakable(
+        &mut self,
+        entry: ReplicationEntry,
+        etag: CurrentEtag,
+        is_repeat: bool,
+        now: Instant,
+    ) {
         let key = entry.id.key.clone();
         if is_repeat && !self.watched_keys.contains_key(&key) {
             self.watch_key(key.clone(), WatchedKey::default(), now);
@@ -108,9 +114,9 @@ mod tests {
     fn the_latest_version_is_sent_again_only_if_a_delayed_request_has_replaced_it() {
         let mut list = OvertakingWatchlist::default();
         let now = Instant::now();
-        list.record_write(queue_entry("key", 1), etag("one"), true, now);
-        list.record_write(queue_entry("key", 2), etag("two"), false, now);
-        list.record_write(queue_entry("key", 3), None, false, now);
+        list.track_write_if_overtakable(queue_entry("key", 1), etag("one"), true, now);
+        list.track_write_if_overtakable(queue_entry("key", 2), etag("two"), false, now);
+        list.track_write_if_overtakable(queue_entry("key", 3), None, false, now);
         assert!(list.take_due(now, |_| false).is_none());
         assert!(list.take_due(now + MAX_REQUEST_DELAY, |_| true).is_none());
         let (key, watched) = list.take_due(now + 2 * MAX_REQUEST_DELAY, |_| false).unwrap();
@@ -124,9 +130,9 @@ mod tests {
     fn a_key_without_a_repeat_or_without_a_successor_needs_no_check() {
         let mut list = OvertakingWatchlist::default();
         let now = Instant::now();
-        list.record_write(queue_entry("plain", 1), etag("one"), false, now);
+        list.track_write_if_overtakable(queue_entry("plain", 1), etag("one"), false, now);
         assert!(list.is_empty());
-        list.record_write(queue_entry("repeated", 2), etag("two"), true, now);
+        list.track_write_if_overtakable(queue_entry("repeated", 2), etag("two"), true, now);
         assert!(list.take_due(now + MAX_REQUEST_DELAY, |_| false).is_none());
         assert!(list.is_empty());
     }

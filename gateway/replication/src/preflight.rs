@@ -14,10 +14,13 @@ use http::{HeaderMap, Method, StatusCode};
 
 use crate::failure::ReplicationFailure;
 use crate::route::ReplicationRoute;
-use crate::upload::{abort_multipart_upload, create_multipart_upload};
+use crate::upload::{abort_upload_best_effort, create_multipart_upload};
 
 /// Checks that a request for `key` would not address another key.
-pub(crate) async fn check_key_preserved(route: &ReplicationRoute, key: &str) -> Result<(), ReplicationFailure> {
+pub(crate) async fn probe_target_preserves_odd_key(
+    route: &ReplicationRoute,
+    key: &str,
+) -> Result<(), ReplicationFailure> {
     if !has_dot_segment(key) && !key.starts_with('/') && !key.contains("//") {
         return Ok(());
     }
@@ -33,7 +36,7 @@ pub(crate) async fn check_key_preserved(route: &ReplicationRoute, key: &str) -> 
         ));
     }
     let upload = create_multipart_upload(route, key, HeaderMap::new()).await?;
-    abort_multipart_upload(route, key, &upload.id).await;
+    abort_upload_best_effort(route, key, &upload.id).await;
     if upload.key.as_deref() != Some(key) {
         return Err(ReplicationFailure::unsupported(
             "not sent: the target drops the key's leading or repeated slash, and would change another object",
@@ -43,17 +46,17 @@ pub(crate) async fn check_key_preserved(route: &ReplicationRoute, key: &str) -> 
 }
 
 /// Checks that the target would accept an upload with `headers`.
-pub(crate) async fn check_headers_accepted(
+pub(crate) async fn probe_headers_by_trial_upload(
     route: &ReplicationRoute,
     key: &str,
     headers: &HeaderMap,
 ) -> Result<(), ReplicationFailure> {
-    abort_multipart_upload(route, key, &create_multipart_upload(route, key, headers.clone()).await?.id).await;
+    abort_upload_best_effort(route, key, &create_multipart_upload(route, key, headers.clone()).await?.id).await;
     Ok(())
 }
 
 /// Checks that the target applies the encryption that `headers` request, if any.
-pub(crate) async fn check_encryption_applied(
+pub(crate) async fn probe_encryption_by_trial_upload(
     route: &ReplicationRoute,
     key: &str,
     headers: &HeaderMap,
@@ -64,8 +67,9 @@ pub(crate) async fn check_encryption_applied(
         return Ok(());
     }
     let upload = create_multipart_upload(route, key, headers.clone()).await?;
-    let encrypts = if upload.is_encrypted { Ok(true) } else { probe_part_encryption(route, key, &upload.id).await };
-    abort_multipart_upload(route, key, &upload.id).await;
+    let encrypts =
+        if upload.is_encrypted { Ok(true) } else { upload_part_to_probe_encryption(route, key, &upload.id).await };
+    abort_upload_best_effort(route, key, &upload.id).await;
     if !encrypts? {
         return Err(ReplicationFailure::unsupported(
             "not sent: the target ignores server-side encryption, and would store the object in plain text",
@@ -76,7 +80,7 @@ pub(crate) async fn check_encryption_applied(
 }
 
 /// Uploads a part of one zero byte. MinIO confirms encryption only in the response to a part.
-async fn probe_part_encryption(
+async fn upload_part_to_probe_encryption(
     route: &ReplicationRoute,
     key: &str,
     upload_id: &str,
@@ -90,7 +94,7 @@ async fn probe_part_encryption(
 
 /// Checks that the destination bucket has Object Lock. Passes if the target's keys may not read that setting, because
 /// each copy is checked as well.
-pub(crate) async fn check_object_lock_enabled(route: &ReplicationRoute) -> Result<(), ReplicationFailure> {
+pub(crate) async fn probe_target_has_object_lock(route: &ReplicationRoute) -> Result<(), ReplicationFailure> {
     let protection = (&route.destination.bucket, "object-lock");
     if route.link.store.is_cairn() || route.link.known_protections.contains(protection) {
         return Ok(());

@@ -95,7 +95,7 @@ pub(crate) async fn send_queue(route: ReplicationRoute, mut backlogs: watch::Rec
         }
         last_backlog = Some(backlog);
         let mut joined = None;
-        if !queue.start_work().await {
+        if !queue.spawn_sends_and_read_page().await {
             tokio::select! {
                 Some(task_result) = queue.tasks.join_next() => joined = Some(task_result),
                 Ok(()) = backlogs.changed() => {}
@@ -114,7 +114,7 @@ pub(crate) async fn send_queue(route: ReplicationRoute, mut backlogs: watch::Rec
 impl QueueSender {
     /// Starts as many tasks as the schedule allows, and reads a page if it needs one. Returns whether more can be done
     /// at once.
-    async fn start_work(&mut self) -> bool {
+    async fn spawn_sends_and_read_page(&mut self) -> bool {
         let now = Instant::now();
         while self.schedule.can_start_key(now)
             && let Some((key, watched)) = self.watchlist.take_due(now, |key| self.schedule.is_busy(key))
@@ -140,14 +140,14 @@ impl QueueSender {
         if now < self.next_read_at {
             return false;
         }
-        let Some(after) = self.schedule.next_page_start(now) else { return false };
+        let Some(after) = self.schedule.claim_next_page_start(now) else { return false };
         let Some((entries, has_more)) = self.read_page(after).await else {
             self.schedule.mark_dirty();
             self.next_read_at = Instant::now() + DELAY_CHECK_INTERVAL;
             return false;
         };
         self.empty_at = entries.is_empty().then_some(now);
-        self.schedule.add_page(&entries, has_more, Instant::now());
+        self.schedule.enqueue_due_keys_of_page(&entries, has_more, Instant::now());
         self.idle_read_time += now.elapsed();
         if self.schedule.is_between_passes() {
             let delay = MAX_PASS_DELAY.min(PASS_DELAY_FACTOR * std::mem::take(&mut self.idle_read_time));
@@ -176,7 +176,7 @@ impl QueueSender {
                 for (index, (entry, written)) in written.into_iter().enumerate().filter(|(_, (_, copy))| !copy.is_cairn)
                 {
                     let is_repeat = entry.failed || index == 0 && self.previous_holder_may_send(&entry);
-                    self.watchlist.record_write(entry, written.etag, is_repeat, now);
+                    self.watchlist.track_write_if_overtakable(entry, written.etag, is_repeat, now);
                 }
                 let outcome = match &failed {
                     None => KeySendOutcome::Sent,

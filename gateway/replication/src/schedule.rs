@@ -97,8 +97,8 @@ impl SendSchedule {
     }
 
     /// Returns the key after which to read the next page (`Some(None)` for the first page), if one is needed now. No
-    /// key may be started or ended between this call and [`Self::add_page`], or the page could repeat sent entries.
-    pub(crate) fn next_page_start(&mut self, now: Instant) -> Option<Option<String>> {
+    /// key may be started or ended between this call and [`Self::enqueue_due_keys_of_page`], or the page could repeat sent entries.
+    pub(crate) fn claim_next_page_start(&mut self, now: Instant) -> Option<Option<String>> {
         if !self.ready_keys.is_empty() || !self.can_start_key(now) {
             return None;
         }
@@ -114,7 +114,7 @@ impl SendSchedule {
 
     /// Takes a page. The next one starts after this page's last key, whose remaining entries wait for the next pass, so
     /// every page begins with a key's oldest entry.
-    pub(crate) fn add_page(&mut self, entries: &[ReplicationEntry], has_more: bool, now: Instant) {
+    pub(crate) fn enqueue_due_keys_of_page(&mut self, entries: &[ReplicationEntry], has_more: bool, now: Instant) {
         for key_entries in entries.chunk_by(|one, next| one.id.key == next.id.key) {
             self.saw_failed |= key_entries.iter().any(|entry| entry.failed);
             // A failed change of tags or lock creates no version, so later entries need not wait for it.

@@ -71,12 +71,12 @@ impl QueueModel {
 
     fn tick(&mut self) {
         self.now += TICK;
-        if let Some(after) = self.schedule.next_page_start(self.now) {
+        if let Some(after) = self.schedule.claim_next_page_start(self.now) {
             let rest = self.queue.iter().filter(|((key, _), _)| after.as_ref().is_none_or(|after| key > after));
             let mut rest =
                 rest.map(|((key, index), failed)| ReplicationEntry { failed: *failed, ..queue_entry(key, *index) });
             let page: Vec<_> = rest.by_ref().take(PAGE_LEN).collect();
-            self.schedule.add_page(&page, rest.next().is_some(), self.now);
+            self.schedule.enqueue_due_keys_of_page(&page, rest.next().is_some(), self.now);
         }
         while let Some(entries) = self.schedule.start_next_key(self.now) {
             assert!(
@@ -128,7 +128,7 @@ fn every_entry_is_sent_once_and_in_order_despite_outages_and_keys_that_always_fa
         model.failing_keys.clear();
         model.run_for(Duration::from_secs(300));
         assert!(model.queue.is_empty(), "seed {seed}");
-        assert_eq!(model.schedule.next_page_start(model.now + RETRY_BACKOFF.max), None, "seed {seed}");
+        assert_eq!(model.schedule.claim_next_page_start(model.now + RETRY_BACKOFF.max), None, "seed {seed}");
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum SessionEnd {
 }
 
 /// Leases `bucket` and sends its queues until they are empty. `backlogs` lists the destinations that it may use.
-pub(crate) async fn run_session(
+pub(crate) async fn lease_bucket_and_send_queues(
     context: Arc<SenderContext>,
     group: GroupId,
     bucket: BucketId,

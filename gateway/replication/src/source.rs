@@ -165,7 +165,7 @@ impl<'a> SourceVersion<'a> {
         self.check_same_bucket()?;
         let record = opened.record;
         let tags = TagSet::decode(record.attributes.label(VersionLabel::Tags))?;
-        let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        let mut lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
         lock.retention =
             lock.retention.filter(|retention| retention.until_ms > now_ms().saturating_add(MIN_RETENTION_MS));
         for (is_needed, action) in [
@@ -230,7 +230,7 @@ impl<'a> SourceVersion<'a> {
     }
 
     /// Returns the headers by which a Cairn target recognizes a replica. Other stores ignore them.
-    pub(crate) async fn origin_headers(
+    pub(crate) async fn load_replica_origin_headers(
         &self,
         entry: &ReplicationEntry,
         modified_ms: UnixMillis,
@@ -279,7 +279,7 @@ impl SourceObject {
 
 /// Whether a queued version has been permanently deleted. This reveals nothing of it and so needs no authorization:
 /// otherwise a policy that denies reading the key would keep its entry queued for good.
-pub(crate) async fn is_version_deleted(route: &ReplicationRoute, id: &ReplicationEntryId) -> bool {
+pub(crate) async fn fetch_is_version_deleted(route: &ReplicationRoute, id: &ReplicationEntryId) -> bool {
     let key = id.key.clone();
     let which = VersionSelector::Id(id.version);
     let query = queries::Object { bucket: route.bucket.id, key, which, wanted: ByteSelection::Nothing, limit: 1 };

@@ -219,7 +219,7 @@ pub(crate) async fn create_multipart_upload(
 }
 
 /// Aborts a multipart upload, or else leaves it to the destination's lifecycle.
-pub(crate) async fn abort_multipart_upload(route: &ReplicationRoute, key: &str, upload_id: &str) {
+pub(crate) async fn abort_upload_best_effort(route: &ReplicationRoute, key: &str, upload_id: &str) {
     let request =
         RemoteRequest { query: vec![("uploadId", upload_id.to_owned())], ..route.build_request(Method::DELETE, key) };
     if let Err(error) = route.send_once(&request, Vec::new()).await {
@@ -243,7 +243,7 @@ async fn upload_in_parts(
     };
     let uploaded = uploaded.await;
     if uploaded.is_err() {
-        abort_multipart_upload(route, key, &upload_id).await;
+        abort_upload_best_effort(route, key, &upload_id).await;
     }
     uploaded
 }

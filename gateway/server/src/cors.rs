@@ -55,7 +55,7 @@ pub(crate) async fn handle_preflight(
         || is_s3_route(target) && apply_default_cors(gateway, &request, Vec::new(), response.headers_mut());
     let settings = match bucket {
         "" => None,
-        _ => match gate::load_bucket_for_browser(gateway, bucket).await {
+        _ => match gate::get_or_load_bucket_rate_limited(gateway, bucket).await {
             // The page may be about to create the bucket.
             Err(error) if error.code == Code::NoSuchBucket && default_allows() => return Ok(response),
             settings => Some(settings?),
@@ -111,7 +111,7 @@ impl CrossOriginRequest {
         let settings = match gateway.cached_bucket(&self.bucket) {
             Some(cached) => Some(cached),
             None if self.bucket.is_empty() => None,
-            None => match gate::load_bucket_for_browser(gateway, &self.bucket).await {
+            None => match gate::get_or_load_bucket_rate_limited(gateway, &self.bucket).await {
                 Ok(settings) => Some(settings),
                 Err(error) if error.code == Code::NoSuchBucket => None,
                 // The bucket may have rules that are stricter than the default.
@@ -134,7 +134,7 @@ impl CrossOriginRequest {
 
 /// Marks the response to a request without `Origin`. Otherwise a browser that has cached an image would reuse that
 /// response, which has no CORS headers, when a script fetches it.
-pub(crate) fn vary_by_origin(gateway: &Gateway, headers: &mut HeaderMap) {
+pub(crate) fn add_vary_origin_if_default_cors(gateway: &Gateway, headers: &mut HeaderMap) {
     if has_default_cors(gateway) {
         headers.append(VARY, HeaderValue::from_static("Origin"));
     }

@@ -60,9 +60,9 @@ impl StartupHandle {
         self.report_startup_work(reason);
     }
 
-    #[deprecated(note = "renamed to `report_startup_blocked`")]
+    #[deprecated(note = "renamed to `report_blocked_and_shorten_hold`")]
     pub fn report_wait(&self, reason: &'static str) {
-        self.report_startup_blocked(reason);
+        self.report_blocked_and_shorten_hold(reason);
     }
 
     #[deprecated(note = "renamed to `start_serving`")]

@@ -20,7 +20,7 @@ pub(crate) fn is_retry(request: &HeaderMap) -> bool {
 }
 
 /// States the delay before a retry in both headers, if the response is a 503 or already has `Retry-After`.
-pub(crate) fn add_delay_headers<B>(response: &mut Response<B>) {
+pub(crate) fn add_retry_after_if_retryable<B>(response: &mut Response<B>) {
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         // Only a rate limit knows when a retry will succeed. Otherwise clients back off from one second.
         response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
@@ -46,7 +46,7 @@ mod tests {
     fn both_headers_state_the_same_delay() {
         let delays = |response: http::response::Builder| {
             let mut response = response.body(()).unwrap();
-            add_delay_headers(&mut response);
+            add_retry_after_if_retryable(&mut response);
             [RETRY_AFTER, RETRY_AFTER_MS]
                 .map(|name| Some(response.headers().get(name)?.to_str().ok()?.parse::<u64>().unwrap()))
         };

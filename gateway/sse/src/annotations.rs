@@ -5,7 +5,7 @@
 //! Source: API Reference, PutObjectAnnotation.
 
 use cairn_gateway_core::encryption::stored::{
-    ClientEncryptionChoice, SealingKey, SealingKeyKind, StoredEncryption, key_unavailable_error, log_internal_error,
+    ClientEncryptionChoice, SealingKey, SealingKeyKind, StoredEncryption, log_internal_error, log_key_unavailable,
 };
 use cairn_gateway_core::encryption::{SSE_HEADER, insert_encryption_headers};
 use cairn_gateway_core::gate::BucketAccess;
@@ -37,7 +37,7 @@ impl AnnotationEncryption {
     ///
     /// # Errors
     /// As [`Self::for_new_object`], or if the data key is unavailable.
-    pub async fn for_stored_object(access: &BucketAccess, object: &VersionRecord) -> Result<Self, S3Error> {
+    pub async fn unseal_for_stored_object(access: &BucketAccess, object: &VersionRecord) -> Result<Self, S3Error> {
         let Some(stored) = StoredEncryption::from_attributes(&object.attributes)? else { return Ok(Self(None)) };
         reject_sse_c(&stored.by)?;
         Ok(Self(Some(data_key::authorize_and_unseal(&stored, access, None).await?)))
@@ -85,7 +85,7 @@ pub fn insert_annotation_headers(headers: &mut HeaderMap, object: &VersionRecord
 }
 
 fn keyring_from_data_key(key: &DataKey) -> Result<Keyring, S3Error> {
-    Keyring::from_raw_keys([&key.secret()[..]]).map_err(key_unavailable_error)
+    Keyring::from_raw_keys([&key.secret()[..]]).map_err(log_key_unavailable)
 }
 
 fn reject_sse_c(key_kind: &SealingKeyKind) -> Result<(), S3Error> {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::encryption::stored::key_unavailable_error;
+use cairn_gateway_core::encryption::stored::log_key_unavailable;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::BucketSetting;
@@ -42,7 +42,7 @@ pub async fn load_or_create_keyring(access: &BucketAccess) -> Result<Keyring, S3
         let keys_setting = |bucket: &Bucket| match &bucket.keys {
             Some(keys) => Ok(Some(keys.clone())),
             None => Ok(Some(encode_sealed_keys(&[
-                seal_bucket_key(keyring, bucket.entry.id, &first_key).map_err(key_unavailable_error)?
+                seal_bucket_key(keyring, bucket.entry.id, &first_key).map_err(log_key_unavailable)?
             ]))),
         };
         access.update_bucket_setting(BucketSetting::Keys, keys_setting).await?;
@@ -52,7 +52,11 @@ pub async fn load_or_create_keyring(access: &BucketAccess) -> Result<Keyring, S3
         // The cached setting may predate `cairn key rotate`.
         Err(_) => unseal_bucket_keys(keyring, &*access.refresh_bucket().await?).inspect_err(|_| {
             let loaded_bucket = access.loaded_bucket();
-            access.gateway().bucket_key_check().unchecked.insert((loaded_bucket.entry.group, loaded_bucket.entry.id));
+            access
+                .gateway()
+                .lock_bucket_key_check()
+                .unchecked
+                .insert((loaded_bucket.entry.group, loaded_bucket.entry.id));
         }),
         result => result,
     }
@@ -72,10 +76,10 @@ pub fn unseal_bucket_keys(keyring: &Keyring, bucket: &Bucket) -> Result<Keyring,
             // A lost older key only makes its own objects unreadable. The first key must open, so that nothing new is
             // sealed with an older one.
             Err(_) if index > 0 => {}
-            Err(error) => return Err(key_unavailable_error(error)),
+            Err(error) => return Err(log_key_unavailable(error)),
         }
     }
-    Keyring::from_raw_keys(keys.iter().map(|key| &key[..])).map_err(key_unavailable_error)
+    Keyring::from_raw_keys(keys.iter().map(|key| &key[..])).map_err(log_key_unavailable)
 }
 
 /// Re-encrypts a bucket's encryption keys with the first (current) master key. If the bucket's current key cannot be
@@ -121,7 +125,7 @@ pub enum InheritKeysError {
 impl From<InheritKeysError> for S3Error {
     fn from(error: InheritKeysError) -> Self {
         match error {
-            InheritKeysError::Seal(error) => key_unavailable_error(error),
+            InheritKeysError::Seal(error) => log_key_unavailable(error),
             InheritKeysError::TooManyKeys => S3Error::with_message(
                 Code::LimitExceeded,
                 format!(
@@ -141,7 +145,7 @@ impl From<InheritKeysError> for S3Error {
 ///
 /// # Errors
 /// See [`InheritKeysError`].
-pub fn inherit_bucket_keys(
+pub fn reseal_keys_for_other_bucket(
     source_master: &Keyring,
     source_id: BucketId,
     setting: &Bytes,
@@ -257,17 +261,20 @@ mod tests {
         let source_keys = Keyring::from_raw_keys([&key[..]]).unwrap();
         let setting = encode_sealed_keys(&[seal_bucket_key(&old, source, &key).unwrap()]);
 
-        let inherited = inherit_bucket_keys(&old, source, &setting, &new, BUCKET).unwrap();
+        let inherited = reseal_keys_for_other_bucket(&old, source, &setting, &new, BUCKET).unwrap();
         let keys = unseal_setting(&new, &inherited).unwrap();
         assert_eq!(*keys.unseal("", &source_keys.seal("", b"x").unwrap()).unwrap(), b"x");
         assert!(source_keys.unseal("", &keys.seal("", b"y").unwrap()).is_err());
 
         assert_eq!(
-            inherit_bucket_keys(&new, source, &setting, &new, BUCKET),
+            reseal_keys_for_other_bucket(&new, source, &setting, &new, BUCKET),
             Err(InheritKeysError::Seal(SealError::OtherKey))
         );
         let too_many_keys =
             encode_sealed_keys(&vec![seal_bucket_key(&old, source, &key).unwrap(); MAX_INHERITED_KEYS + 1]);
-        assert_eq!(inherit_bucket_keys(&old, source, &too_many_keys, &new, BUCKET), Err(InheritKeysError::TooManyKeys));
+        assert_eq!(
+            reseal_keys_for_other_bucket(&old, source, &too_many_keys, &new, BUCKET),
+            Err(InheritKeysError::TooManyKeys)
+        );
     }
 }

@@ -24,11 +24,11 @@ pub(crate) async fn authorize_and_unseal(
     customer_key: Option<&CustomerKey>,
 ) -> Result<DataKey, S3Error> {
     authorize_key_use(&stored.by, access, KMS_DECRYPT)?;
-    unseal_for_metadata(stored, access, customer_key).await
+    unseal_without_kms_authorization(stored, access, customer_key).await
 }
 
 /// Decrypts an object's data key for reading only the metadata, which S3 returns without `kms:Decrypt`.
-pub(crate) async fn unseal_for_metadata(
+pub(crate) async fn unseal_without_kms_authorization(
     stored: &StoredEncryption,
     access: &BucketAccess,
     customer_key: Option<&CustomerKey>,
@@ -43,7 +43,7 @@ pub(crate) async fn unseal_for_metadata(
         }
         (SealingKeyKind::Customer, Some(customer_key)) => customer_key.keyring()?,
         (_, Some(_)) => return Err(not_applicable_error()),
-        (key_kind, None) => load_unsealing_keyring(key_kind, access, stored.wrapped.as_deref()).await?,
+        (key_kind, None) => obtain_unsealing_keyring(key_kind, access, stored.wrapped.as_deref()).await?,
     };
     stored.unseal_data_key(&keyring)
 }
@@ -55,7 +55,7 @@ pub(crate) async fn unseal_for_metadata(
 /// `AccessDenied`.
 pub(crate) fn authorize_key_use(key_kind: &SealingKeyKind, access: &BucketAccess, action: &str) -> Result<(), S3Error> {
     match key_kind {
-        SealingKeyKind::Named { id, .. } => access.authorize_kms_action(action, id),
+        SealingKeyKind::Named { id, .. } => access.check_kms_action_not_denied(action, id),
         SealingKeyKind::Bucket | SealingKeyKind::Customer | SealingKeyKind::Object { .. } => Ok(()),
     }
 }
@@ -65,19 +65,26 @@ pub(crate) fn authorize_key_use(key_kind: &SealingKeyKind, access: &BucketAccess
 ///
 /// # Errors
 /// `KMS.NotFoundException`, `AccessDenied`; `ServiceUnavailable` if the master key or key service is unavailable.
-pub(crate) async fn load_sealing_key(key_kind: &SealingKeyKind, access: &BucketAccess) -> Result<SealingKey, S3Error> {
+pub(crate) async fn authorize_and_obtain_sealing_key(
+    key_kind: &SealingKeyKind,
+    access: &BucketAccess,
+) -> Result<SealingKey, S3Error> {
     authorize_key_use(key_kind, access, KMS_GENERATE_DATA_KEY)?;
     let keys = &access.gateway().settings().named_keys;
     match (key_kind.kms_key_id().filter(|id| keys.find_file_key(id).is_none()), keys.service()) {
         (Some(id), Some(service)) => {
-            Box::pin(service.generate_key(id, key_kind.is_bucket_key().then(|| access.loaded_bucket().entry.id))).await
+            Box::pin(service.generate_or_reuse_sealing_key(
+                id,
+                key_kind.uses_kms_bucket_key().then(|| access.loaded_bucket().entry.id),
+            ))
+            .await
         }
-        _ => Ok(load_unsealing_keyring(key_kind, access, None).await?.into()),
+        _ => Ok(obtain_unsealing_keyring(key_kind, access, None).await?.into()),
     }
 }
 
-/// Returns the keyring that decrypts a data key that was encrypted with the key from [`load_sealing_key`].
-async fn load_unsealing_keyring(
+/// Returns the keyring that decrypts a data key that was encrypted with the key from [`authorize_and_obtain_sealing_key`].
+async fn obtain_unsealing_keyring(
     key_kind: &SealingKeyKind,
     access: &BucketAccess,
     wrapped_key: Option<&str>,
@@ -88,7 +95,7 @@ async fn load_unsealing_keyring(
         (Some(id), None) => keys.find_file_key(id).cloned().ok_or_else(|| kms_key_not_found(id)),
         (Some(id), Some(wrapped_key)) => {
             let service = keys.service().ok_or_else(|| kms_key_not_found(id))?;
-            Box::pin(service.unwrap_key(id, wrapped_key, key_kind.is_bucket_key())).await
+            Box::pin(service.unwrap_key(id, wrapped_key, key_kind.uses_kms_bucket_key())).await
         }
     }
 }

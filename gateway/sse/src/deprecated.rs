@@ -15,9 +15,9 @@ impl AnnotationEncryption {
         Self::for_new_object(encryption)
     }
 
-    #[deprecated(note = "renamed to `for_stored_object`")]
+    #[deprecated(note = "renamed to `unseal_for_stored_object`")]
     pub async fn open(access: &BucketAccess, object: &VersionRecord) -> Result<Self, S3Error> {
-        Self::for_stored_object(access, object).await
+        Self::unseal_for_stored_object(access, object).await
     }
 
     #[deprecated(note = "renamed to `for_new_annotation`")]

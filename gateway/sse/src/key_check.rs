@@ -19,27 +19,30 @@ use crate::bucket::master_key_id;
 const CONCURRENT_QUERIES_PER_GROUP: usize = 8;
 
 /// Continues the check for at most `time_limit`, and returns whether any bucket is still unchecked.
-pub async fn continue_key_check(gateway: &Gateway, client: &Client, time_limit: Duration) -> bool {
+pub async fn check_keys_then_has_unchecked(gateway: &Gateway, client: &Client, time_limit: Duration) -> bool {
     let groups: Vec<_> = client.map().metadata_groups().collect();
-    let _ = timeout(time_limit, join_all(groups.iter().map(|group| check_group_bucket_keys(gateway, client, *group))))
-        .await;
-    let progress = gateway.bucket_key_check();
+    let _ = timeout(
+        time_limit,
+        join_all(groups.iter().map(|group| record_locked_buckets_of_group(gateway, client, *group))),
+    )
+    .await;
+    let progress = gateway.lock_bucket_key_check();
     !progress.unchecked.is_empty() || groups.iter().any(|group| !progress.listed.contains(group))
 }
 
-async fn check_group_bucket_keys(gateway: &Gateway, client: &Client, group: GroupId) {
-    let is_listed = gateway.bucket_key_check().listed.contains(&group);
+async fn record_locked_buckets_of_group(gateway: &Gateway, client: &Client, group: GroupId) {
+    let is_listed = gateway.lock_bucket_key_check().listed.contains(&group);
     if !is_listed {
         let Ok(buckets) = client.read(group, queries::BucketsWith { setting: BucketSetting::Keys }).await else {
             return;
         };
-        let mut progress = gateway.bucket_key_check();
+        let mut progress = gateway.lock_bucket_key_check();
         if progress.listed.insert(group) {
             progress.unchecked.extend(buckets.into_iter().map(|bucket| (group, bucket)));
         }
     }
     let due_buckets: Vec<_> = {
-        let progress = gateway.bucket_key_check();
+        let progress = gateway.lock_bucket_key_check();
         progress
             .unchecked
             .iter()
@@ -54,7 +57,7 @@ async fn check_group_bucket_keys(gateway: &Gateway, client: &Client, group: Grou
         .buffered(CONCURRENT_QUERIES_PER_GROUP);
     while let Some(result) = keys.next().await {
         let Ok((bucket, key)) = result else { continue };
-        let mut progress = gateway.bucket_key_check();
+        let mut progress = gateway.lock_bucket_key_check();
         progress.unchecked.remove(&(group, bucket));
         match key.and_then(|stored| master_key_id(&stored.sealed_keys)).filter(|id| !master_key_ids.contains(id)) {
             Some(id) => progress.locked.insert((group, bucket), id),

@@ -43,7 +43,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_data::{DataKey, NonceAndTag};
 use cairn_gateway_policy::kms_key_name;
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{Code, S3Error, lost_race_error};
+use cairn_gateway_protocol::error::{Code, S3Error, record_lost_race_error};
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::query::{LocatedBytes, LocatedObject};
 use cairn_storage_api::meta::record::{
@@ -54,7 +54,7 @@ use http::{HeaderMap, HeaderName};
 
 pub use self::annotations::{AnnotationEncryption, insert_annotation_headers};
 pub use self::bucket::{
-    InheritKeysError, ResealedBucketKeys, inherit_bucket_keys, master_key_id, reseal_keys_of_bucket,
+    InheritKeysError, ResealedBucketKeys, master_key_id, reseal_keys_for_other_bucket, reseal_keys_of_bucket,
 };
 use self::data_key::{KMS_GENERATE_DATA_KEY, not_applicable_error};
 
@@ -115,7 +115,7 @@ impl ObjectEncryption {
         }
         let sealing_key = match &customer_key {
             Some(customer_key) => customer_key.keyring()?.into(),
-            None => data_key::load_sealing_key(&key_kind, access).await?,
+            None => data_key::authorize_and_obtain_sealing_key(&key_kind, access).await?,
         };
         Self::with_new_data_key(access, key_kind, sealing_key, bucket_default, parse_client_choice(headers)).map(Some)
     }
@@ -125,7 +125,7 @@ impl ObjectEncryption {
     /// # Errors
     /// `ServiceUnavailable` if the master key is unavailable.
     pub async fn with_bucket_key(access: &BucketAccess) -> Result<Self, S3Error> {
-        let sealing_key = data_key::load_sealing_key(&SealingKeyKind::Bucket, access).await?;
+        let sealing_key = data_key::authorize_and_obtain_sealing_key(&SealingKeyKind::Bucket, access).await?;
         Self::with_new_data_key(access, SealingKeyKind::Bucket, sealing_key, None, ClientEncryptionChoice::default())
     }
 
@@ -171,10 +171,10 @@ impl ObjectEncryption {
     ) -> Result<ObjectAttributes, S3Error> {
         let key = source.key.as_ref().ok_or(Code::InternalError)?;
         let sealed_data_key = self.sealing_key.seal_data_key(&self.key_kind, key)?;
-        self.build_stored_attributes(key, sealed_data_key, metadata, source.nonce_and_tag)
+        self.encrypt_into_stored_attributes(key, sealed_data_key, metadata, source.nonce_and_tag)
     }
 
-    fn build_stored_attributes(
+    fn encrypt_into_stored_attributes(
         &self,
         key: &DataKey,
         sealed_data_key: Bytes,
@@ -233,7 +233,7 @@ pub fn encrypt_attributes_if_enabled(
     nonce_and_tag: Option<NonceAndTag>,
 ) -> Result<ObjectAttributes, S3Error> {
     match encryption {
-        Some(encryption) => encryption.build_stored_attributes(
+        Some(encryption) => encryption.encrypt_into_stored_attributes(
             &encryption.key,
             encryption.sealed_data_key.clone(),
             &metadata,
@@ -292,7 +292,7 @@ pub fn is_encryption_current(access: &BucketAccess, encryption: Option<&ObjectEn
 }
 
 /// Returns whether `encryption` uses another kind of encryption, or another named key, than the object with `attributes`.
-pub fn differs_from_stored(
+pub fn key_kind_differs_from_stored(
     encryption: Option<&ObjectEncryption>,
     attributes: &ObjectAttributes,
 ) -> Result<bool, S3Error> {
@@ -311,7 +311,7 @@ pub fn has_customer_key(headers: &HeaderMap) -> bool {
 
 /// Returns the error for encryption settings that changed during a request. A retry uses the new settings.
 pub fn encryption_changed_error() -> S3Error {
-    lost_race_error(Some("The bucket's encryption configuration changed during the request. Please try again."))
+    record_lost_race_error(Some("The bucket's encryption configuration changed during the request. Please try again."))
 }
 
 /// An object with its metadata and any inline body decrypted.
@@ -328,7 +328,7 @@ pub struct DecryptedObject {
 ///
 /// # Errors
 /// `InvalidRequest` if the SSE-C key is wrong, missing or unexpected.
-pub async fn unseal_key_and_metadata(
+pub async fn authorize_and_decrypt_object(
     access: &BucketAccess,
     object: LocatedObject,
     customer_key: Option<&CustomerKey>,
@@ -344,7 +344,7 @@ pub async fn unseal_key_and_metadata(
     )
 }
 
-/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`unseal_key_and_metadata`], it
+/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`authorize_and_decrypt_object`], it
 /// checks no `kms:` action.
 pub async fn decrypt_metadata(
     access: &BucketAccess,
@@ -353,11 +353,11 @@ pub async fn decrypt_metadata(
 ) -> Result<DecryptedObject, S3Error> {
     match StoredEncryption::from_attributes(&object.record.attributes)? {
         Some(stored) => DecryptedObject::decrypt_with_key(
-            Box::pin(data_key::unseal_for_metadata(&stored, access, customer_key)).await?,
+            Box::pin(data_key::unseal_without_kms_authorization(&stored, access, customer_key)).await?,
             &stored,
             object,
         ),
-        None => unseal_key_and_metadata(access, object, customer_key).await,
+        None => authorize_and_decrypt_object(access, object, customer_key).await,
     }
 }
 
@@ -452,7 +452,7 @@ pub async fn reseal_with_kms_key(
         .into_iter()
         .try_for_each(|action| data_key::authorize_key_use(&key_kind, access, action))?;
     let key = data_key::authorize_and_unseal(&stored, access, None).await?;
-    let sealing_key = data_key::load_sealing_key(&key_kind, access).await?;
+    let sealing_key = data_key::authorize_and_obtain_sealing_key(&key_kind, access).await?;
     StoredEncryption {
         data_key: sealing_key.seal_data_key(&key_kind, &key)?,
         by: key_kind,
@@ -465,8 +465,8 @@ pub async fn reseal_with_kms_key(
 /// Returns the data key for writing a part of a multipart upload, or `None` if the upload is not encrypted.
 ///
 /// # Errors
-/// As [`unseal_key_and_metadata`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
-pub async fn data_key_for_new_part(
+/// As [`authorize_and_decrypt_object`]; `InvalidArgument` if a part requests encryption but the upload is unencrypted.
+pub async fn authorize_part_and_unseal_key(
     access: &BucketAccess,
     upload: &UploadRecord,
     headers: &HeaderMap,
@@ -489,12 +489,12 @@ async fn unseal_upload_data_key(
     }
 }
 
-/// Returns a multipart upload's data key, as [`data_key_for_new_part`] does, for listing parts or completing the upload. An SSE-C
+/// Returns a multipart upload's data key, as [`authorize_part_and_unseal_key`] does, for listing parts or completing the upload. An SSE-C
 /// key is required only if `with_checksums` is set.
 ///
 /// # Errors
-/// As [`data_key_for_new_part`].
-pub async fn data_key_for_stored_parts(
+/// As [`authorize_part_and_unseal_key`].
+pub async fn unseal_key_for_stored_parts(
     access: &BucketAccess,
     upload: &UploadRecord,
     headers: &HeaderMap,

@@ -29,5 +29,5 @@ pub fn bucket_with_settings(settings: &[(BucketSetting, Bytes)]) -> Arc<Bucket> 
     let id = fake.add_bucket("b", UserId::default());
     fake.0.lock().settings.extend(settings.iter().map(|(setting, value)| ((id, *setting), value.clone())));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    runtime.block_on(async { gate::load_bucket_for_browser(&fake.gateway(), "b").await.unwrap() })
+    runtime.block_on(async { gate::get_or_load_bucket_rate_limited(&fake.gateway(), "b").await.unwrap() })
 }

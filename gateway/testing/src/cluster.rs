@@ -158,14 +158,14 @@ impl InMemoryCluster {
 
     /// Pauses the next command: after it is applied, it waits twice on the returned two-party barrier before it
     /// returns.
-    pub fn pause_next_command(&self) -> Arc<Barrier> {
+    pub fn pause_after_next_command(&self) -> Arc<Barrier> {
         let barrier = Arc::new(Barrier::new(2));
         *self.backend.command_pause.lock() = Some(barrier.clone());
         barrier
     }
 
-    /// Pauses the next query, as [`Self::pause_next_command`] does.
-    pub fn pause_next_query(&self) -> Arc<Barrier> {
+    /// Pauses the next query, as [`Self::pause_after_next_command`] does.
+    pub fn pause_after_next_query(&self) -> Arc<Barrier> {
         self.backend.query_pause.lock().insert(Arc::new(Barrier::new(2))).clone()
     }
 

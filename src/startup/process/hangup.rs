@@ -13,7 +13,7 @@ use cairn_storage::supervisor::tasks;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
-pub fn handle_sighup() -> io::Result<()> {
+pub fn spawn_reload_on_sighup() -> io::Result<()> {
     let signals = Arc::new(Mutex::new(signal(SignalKind::hangup())?));
     let logs = [libc::STDOUT_FILENO, libc::STDERR_FILENO].map(RedirectedStream::from_fd);
     tasks::RELOAD.spawn((signals, logs), |(signals, logs)| async move {

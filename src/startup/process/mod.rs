@@ -18,11 +18,11 @@ const PANIC_EXIT_STATUS: u8 = 70;
 /// A thread or a signal handler cannot be set up.
 pub fn init_signals_metrics_watchdog() -> Result<(ShutdownSignal, PrometheusHandle)> {
     let shutdown = ShutdownSignal::listen()?;
-    hangup::handle_sighup().context("failed to handle SIGHUP")?;
+    hangup::spawn_reload_on_sighup().context("failed to handle SIGHUP")?;
     let metrics_handle = crate::startup::metrics::install_recorder()?;
     supervisor::start_watchdog(|| shutdown::flush_and_exit(PANIC_EXIT_STATUS))
         .context("failed to start the supervisor")?;
-    task_faults::start();
+    task_faults::start_if_configured();
     if now_ms() < EARLIEST_SET_CLOCK_MS {
         tracing::error!("the system clock is not set; writes and signed requests fail until it is");
     }

@@ -10,7 +10,7 @@ use cairn_storage::text_file;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub fn start() {
+pub fn start_if_configured() {
     let Some(path) = std::env::var_os("CAIRN_TASK_FAULTS").map(PathBuf::from) else { return };
     tracing::warn!(path = %path.display(), "fault injection into background tasks is enabled; use it only for tests");
     let mut lines_read = 0;

@@ -19,7 +19,7 @@ use crate::cluster::tolerance::{ChunkEvidence, CurrentTolerance};
 use crate::cluster::{ClusterSecret, StartError};
 use crate::meta::backup::BackupCommand;
 use crate::meta::command::{DeleteTarget, NewEntity, WriteCondition};
-use crate::meta::garbage::GarbageRounds;
+use crate::meta::garbage::{GarbageRounds, GarbageState};
 use crate::meta::history::{HistoryCommand, HistoryPoint, HistoryResponse};
 use crate::meta::lifecycle::{DueExpiration, LifecycleClock, LifecycleEvaluator, LifecycleRule, TagPair};
 use crate::meta::lineage::{LabelRevision, Lineage, ReplicaArrival, SiteId};
@@ -74,9 +74,9 @@ impl BucketSetting {
 }
 
 impl ChunkEntry {
-    #[deprecated(note = "renamed to `as_stored_bytes`")]
+    #[deprecated(note = "renamed to `to_entry_with_stored_len`")]
     pub fn opaque(&self) -> Self {
-        self.as_stored_bytes()
+        self.to_entry_with_stored_len()
     }
 
     #[deprecated(note = "renamed to `to_span`")]
@@ -124,9 +124,9 @@ impl Client {
         self.submit_envelope(group, envelope).await
     }
 
-    #[deprecated(note = "renamed to `check_chunks_needed`")]
+    #[deprecated(note = "renamed to `query_which_chunks_needed`")]
     pub async fn needed(&self, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<Vec<bool>, ServiceError> {
-        self.check_chunks_needed(group, hashes).await
+        self.query_which_chunks_needed(group, hashes).await
     }
 
     #[deprecated(note = "renamed to `refresh_map`")]
@@ -134,9 +134,9 @@ impl Client {
         self.refresh_map().await
     }
 
-    #[deprecated(note = "renamed to `scarce_memory_parts`")]
+    #[deprecated(note = "renamed to `fetch_scarce_memory_parts`")]
     pub async fn scarce_memory(&self, node: NodeId) -> Vec<String> {
-        self.scarce_memory_parts(node).await
+        self.fetch_scarce_memory_parts(node).await
     }
 
     #[deprecated(note = "renamed to `node_reports`")]
@@ -305,9 +305,9 @@ impl IamEntityKind {
 }
 
 impl Keyring {
-    #[deprecated(note = "renamed to `set_level_source`")]
+    #[deprecated(note = "renamed to `set_level_source_once`")]
     pub fn follow_level(&self, level: impl Fn() -> ClusterLevel + Send + Sync + 'static) {
-        self.set_level_source(level);
+        self.set_level_source_once(level);
     }
 
     #[deprecated(note = "renamed to `misread_key_warning`")]
@@ -413,9 +413,9 @@ impl Lineage {
         self.with_default_site(local_site)
     }
 
-    #[deprecated(note = "renamed to `write_to_record`")]
+    #[deprecated(note = "renamed to `set_as_label_on`")]
     pub fn store(&self, record: &mut VersionRecord) {
-        self.write_to_record(record);
+        self.set_as_label_on(record);
     }
 }
 
@@ -533,9 +533,9 @@ impl ReplicationConfig {
 }
 
 impl Retention {
-    #[deprecated(note = "renamed to `stricter_retention_for_copy`")]
+    #[deprecated(note = "renamed to `strictest_if_copy_is_weaker`")]
     pub fn strengthen(self, copy_retention: Option<Self>) -> Option<Self> {
-        self.stricter_retention_for_copy(copy_retention)
+        self.strictest_if_copy_is_weaker(copy_retention)
     }
 
     #[deprecated(note = "renamed to `allows_change_to`")]
@@ -571,6 +571,11 @@ impl SiteId {
 }
 
 impl SpaceByDisk {
+    #[deprecated(note = "renamed to `next_shares_if_change_due`")]
+    pub fn next_shares(&self, map: &ClusterMap) -> Option<Vec<(DiskId, u16)>> {
+        self.next_shares_if_change_due(map)
+    }
+
     #[deprecated(note = "renamed to `has_space_for_snapshot`")]
     pub fn fits_snapshot(&self, bytes: u64, disk: DiskId) -> bool {
         self.has_space_for_snapshot(bytes, disk)
@@ -649,6 +654,11 @@ impl VersionLabel {
 }
 
 impl VersionLock {
+    #[deprecated(note = "renamed to `decode_or_lock_forever`")]
+    pub fn decode(label: Option<&Bytes>) -> Self {
+        Self::decode_or_lock_forever(label)
+    }
+
     #[deprecated(note = "renamed to `allows_delete`")]
     pub fn lets_delete(&self, now_ms: UnixMillis, bypass: bool) -> bool {
         self.allows_delete(now_ms, bypass)
@@ -675,6 +685,11 @@ impl WriteCondition {
 }
 
 impl<'a> ClusterFacts<'a> {
+    #[deprecated(note = "renamed to `has_planned_map_changes`")]
+    pub fn has_pending_changes(&self) -> bool {
+        self.has_planned_map_changes()
+    }
+
     #[deprecated(note = "renamed to `problems_with_removal_guard`")]
     pub fn problems_given(&self, may_need_down_disks: bool) -> Vec<ClusterProblem> {
         self.problems_with_removal_guard(may_need_down_disks)
@@ -717,9 +732,9 @@ impl<'r> LifecycleEvaluator<'r> {
         self.due_transitions(key, record, is_latest)
     }
 
-    #[deprecated(note = "renamed to `evaluate_next`")]
+    #[deprecated(note = "renamed to `advance_and_find_due_expiration`")]
     pub fn step(&mut self, key: &str, record: &VersionRecord, is_latest: bool, is_last: bool) -> Option<DueExpiration> {
-        self.evaluate_next(key, record, is_latest, is_last)
+        self.advance_and_find_due_expiration(key, record, is_latest, is_last)
     }
 }
 
@@ -744,5 +759,12 @@ impl BucketUsage {
     #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
     pub fn has_room(&self, added: (u64, u64), removed: (u64, u64)) -> bool {
         self.quota_allows_change(added.into(), removed.into())
+    }
+}
+
+impl GarbageState {
+    #[deprecated(note = "renamed to `more_rounds_may_free_space`")]
+    pub fn may_free_space(&self) -> bool {
+        self.more_rounds_may_free_space()
     }
 }

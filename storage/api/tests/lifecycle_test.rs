@@ -40,7 +40,7 @@ impl StepExt for LifecycleEvaluator<'_> {
         is_latest: bool,
         is_last: bool,
     ) -> Option<VersionSelector> {
-        self.evaluate_next(key, record, is_latest, is_last).map(|expiration_of| expiration_of.which)
+        self.advance_and_find_due_expiration(key, record, is_latest, is_last).map(|expiration_of| expiration_of.which)
     }
 }
 
@@ -162,8 +162,12 @@ fn tag_rules_expire_versions_with_all_tags_but_no_delete_markers() {
         ..rule()
     };
     let expiration_of = |rules: &[LifecycleRule], body| {
-        let expiration_of =
-            evaluator(rules, Versioning::Unversioned).evaluate_next("k", &record(1, 1, body), true, true);
+        let expiration_of = evaluator(rules, Versioning::Unversioned).advance_and_find_due_expiration(
+            "k",
+            &record(1, 1, body),
+            true,
+            true,
+        );
         expiration_of.map(|expiration_of| expiration_of.tags)
     };
     let mut rules = vec![tagged(&["a", "b"]), tagged(&["c"])];

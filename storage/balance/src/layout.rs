@@ -38,7 +38,7 @@ pub fn plan_placement_step(map: &ClusterMap, reports: &[(DiskId, RangeReport)]) 
     {
         shards.table = Arc::new(table);
     }
-    activate_pending_scheme(&mut layout, &topology, FailureTolerance::guaranteed(map), epoch);
+    activate_pending_scheme_if_fits(&mut layout, &topology, FailureTolerance::guaranteed(map), epoch);
     (layout != map.layout).then(|| ClusterMap { layout, ..map.clone() })
 }
 
@@ -50,7 +50,12 @@ fn is_retired(map: &ClusterMap, scheme: ErasureScheme, reports: &[(DiskId, Range
 
 /// Puts the chosen scheme into effect, if it is waiting and the disks can hold it. A retiring scheme gets its table
 /// back, because its remaining shards are where that table says.
-fn activate_pending_scheme(layout: &mut DataLayout, topology: &Topology, guaranteed: FailureTolerance, epoch: Epoch) {
+fn activate_pending_scheme_if_fits(
+    layout: &mut DataLayout,
+    topology: &Topology,
+    guaranteed: FailureTolerance,
+    epoch: Epoch,
+) {
     let StorageForm::Shards(scheme) = layout.redundancy else { return };
     if layout.shards.is_some() || scheme::find_scheme_obstacle(topology, guaranteed, scheme).is_some() {
         return;
@@ -69,7 +74,7 @@ fn with_tables_if_missing(mut map: ClusterMap, epoch: Epoch) -> ClusterMap {
         let guaranteed = FailureTolerance::guaranteed(&map);
         map.layout.copies = table::create_table(&topology, StorageForm::Copies, epoch).map(Arc::new);
         map.layout.epoch = epoch;
-        activate_pending_scheme(&mut map.layout, &topology, guaranteed, epoch);
+        activate_pending_scheme_if_fits(&mut map.layout, &topology, guaranteed, epoch);
     }
     map
 }
@@ -122,7 +127,7 @@ pub fn with_redundancy(map: &ClusterMap, form: StorageForm) -> Result<ClusterMap
                 old.join(" or "),
             )));
         }
-        activate_pending_scheme(
+        activate_pending_scheme_if_fits(
             &mut successor.layout,
             &Topology::from_map(map),
             FailureTolerance::guaranteed(map),

@@ -96,7 +96,7 @@ impl<'a> SpreadRule<'a> {
             len: 0,
             unreserved_slots: self.unreserved_slots,
         };
-        disks.into_iter().for_each(|disk| self.add_to_draft(&mut draft, disk));
+        disks.into_iter().for_each(|disk| self.add_to_draft_if_allowed(&mut draft, disk));
         draft
     }
 
@@ -106,7 +106,7 @@ impl<'a> SpreadRule<'a> {
     }
 
     /// Adds `disk` to `draft`, if that admits it.
-    pub fn add_to_draft(&self, draft: &mut RowDraft, disk: usize) {
+    pub fn add_to_draft_if_allowed(&self, draft: &mut RowDraft, disk: usize) {
         let (Some(reservation), Some(member)) = (self.reservation_for(draft, disk), draft.members.get_mut(draft.len))
         else {
             return;

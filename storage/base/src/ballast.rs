@@ -59,14 +59,14 @@ impl Ballast {
         Self { path, reserve, may_grow: AtomicBool::new(true) }
     }
 
-    /// Keeps [`Self::resize_for_free_space`] from taking back the space that is released to reopen a failed disk.
+    /// Keeps [`Self::resize_and_get_usable_space`] from taking back the space that is released to reopen a failed disk.
     pub fn stop_growing(&self) {
         self.may_grow.store(false, Ordering::Relaxed);
     }
 
     /// Shrinks or grows the ballast file, given the file system's `free_space` bytes. Returns the usable free space, which
     /// does not depend on the file's size, so that released space does not look like new space. Blocks the thread.
-    pub fn resize_for_free_space(&self, free_space: u64) -> u64 {
+    pub fn resize_and_get_usable_space(&self, free_space: u64) -> u64 {
         let full_len = target_len(self.reserve);
         if full_len == 0 {
             return free_space;
@@ -125,7 +125,7 @@ impl ReleaseTrial {
 }
 
 /// Whether not even a small file can be created in `directory` for lack of space. Blocks the thread.
-pub fn is_out_of_space_now(directory: &Path) -> bool {
+pub fn trial_file_finds_disk_full(directory: &Path) -> bool {
     let path = directory.join(TRIAL_FILE);
     let result = grow_file(&path, MIN_OPENING_LEN, preallocate);
     remove_or_warn(&path);
@@ -151,13 +151,13 @@ pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
     }
 }
 
-/// Returns the bytes that [`release_if_short`] can free when the disk is opened: the whole ballast. Blocks the thread.
+/// Returns the bytes that [`delete_ballast_if_space_short`] can free when the disk is opened: the whole ballast. Blocks the thread.
 pub fn releasable_for_opening(directory: &Path) -> u64 {
     file_len_or_zero(&directory.join(BALLAST_FILE))
 }
 
 /// Returns the free bytes with which a disk that has failed for lack of space is opened again.
-pub fn space_to_reopen(reserve: u64) -> u64 {
+pub fn free_bytes_needed_to_reopen(reserve: u64) -> u64 {
     target_len(reserve) / 4
 }
 
@@ -177,11 +177,11 @@ fn truncate_and_sync_or_warn(path: &Path, len: u64) {
 }
 
 /// Deletes the ballast file before a disk is opened if less than half of the reserve is free, because opening may need
-/// that much. [`Ballast::resize_for_free_space`] takes back what was not needed. Returns the free bytes afterwards. Blocks the thread.
+/// that much. [`Ballast::resize_and_get_usable_space`] takes back what was not needed. Returns the free bytes afterwards. Blocks the thread.
 ///
 /// # Errors
 /// The free space cannot be determined.
-pub fn release_if_short(directory: &Path, reserve: u64) -> io::Result<u64> {
+pub fn delete_ballast_if_space_short(directory: &Path, reserve: u64) -> io::Result<u64> {
     let path = directory.join(BALLAST_FILE);
     let before = free_bytes(directory)?;
     if before >= reserve / 2 || !path.exists() {
@@ -286,32 +286,36 @@ mod tests {
         let path = directory.path();
         let ballast = Ballast::new(directory.path(), RESERVE);
         let size = || ballast_metadata(path).map_or(0, |file| file.len());
-        assert_eq!(ballast.resize_for_free_space(RESERVE + LEN), RESERVE, "the ballast's size is not counted as free");
+        assert_eq!(
+            ballast.resize_and_get_usable_space(RESERVE + LEN),
+            RESERVE,
+            "the ballast's size is not counted as free"
+        );
         let metadata = ballast_metadata(path).unwrap();
         assert!(metadata.len() == LEN && metadata.blocks() * 512 >= LEN, "the ballast's space is allocated");
         assert_eq!(metadata.permissions().mode() & 0o777, durable::PRIVATE_MODE);
 
-        assert_eq!((ballast.resize_for_free_space(LEN / 4), size()), (LEN / 4, LEN));
+        assert_eq!((ballast.resize_and_get_usable_space(LEN / 4), size()), (LEN / 4, LEN));
         for _ in 0..3 {
             assert_eq!(
-                (ballast.resize_for_free_space(0), size()),
+                (ballast.resize_and_get_usable_space(0), size()),
                 (0, LEN / 4 * 3),
                 "another program takes what was released"
             );
         }
-        assert_eq!(ballast.resize_for_free_space(LEN / 2), LEN / 4, "the released space is not counted as free");
+        assert_eq!(ballast.resize_and_get_usable_space(LEN / 2), LEN / 4, "the released space is not counted as free");
         release_for_deletes(path, RESERVE, LEN / 8);
         assert_eq!(releasable_for_deletes(path, RESERVE), LEN / 8 * 3);
         release_for_deletes(path, RESERVE, LEN);
         assert_eq!((releasable_for_deletes(path, RESERVE), size()), (0, LEN / 4));
-        assert_eq!((ballast.resize_for_free_space(LEN), size()), (LEN / 4, LEN / 4 * 3));
+        assert_eq!((ballast.resize_and_get_usable_space(LEN), size()), (LEN / 4, LEN / 4 * 3));
     }
 
     #[test]
     fn a_trial_releases_a_small_part_and_reclaims_it() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        Ballast::new(path, RESERVE).resize_for_free_space(RESERVE + LEN);
+        Ballast::new(path, RESERVE).resize_and_get_usable_space(RESERVE + LEN);
         assert!(ReleaseTrial::release_part_of_ballast(path, RESERVE, LEN).is_none());
         let trial = ReleaseTrial::release_part_of_ballast(path, RESERVE, LEN / 4).unwrap();
         assert_eq!(releasable_for_opening(path), LEN - MIN_TRIAL_LEN);
@@ -341,9 +345,9 @@ mod tests {
     #[test]
     fn an_existing_ballast_is_adopted_unless_it_is_sparse() {
         let directory = tempfile::tempdir().unwrap();
-        Ballast::new(directory.path(), RESERVE).resize_for_free_space(RESERVE + LEN);
+        Ballast::new(directory.path(), RESERVE).resize_and_get_usable_space(RESERVE + LEN);
         let reopened = Ballast::new(directory.path(), RESERVE);
-        assert_eq!(reopened.resize_for_free_space(RESERVE), RESERVE);
+        assert_eq!(reopened.resize_and_get_usable_space(RESERVE), RESERVE);
         // A sparse copy has the right length but no allocated space.
         let path = directory.path().join(BALLAST_FILE);
         fs::remove_file(&path).unwrap();
@@ -351,6 +355,6 @@ mod tests {
         Ballast::new(directory.path(), RESERVE);
         assert!(!path.exists());
         let without_reserve = Ballast::new(directory.path(), 0);
-        assert_eq!(without_reserve.resize_for_free_space(7), 7, "without a reserve there is nothing to hold");
+        assert_eq!(without_reserve.resize_and_get_usable_space(7), 7, "without a reserve there is nothing to hold");
     }
 }

@@ -106,12 +106,12 @@ impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let memory = std::mem::replace(&mut self.0, BufferMemory::Huge(&mut []));
         // Freed after the lock is released.
-        let _surplus = return_to_pool(&mut IDLE_BUFFERS.lock(), memory);
+        let _surplus = add_to_pool_and_evict_surplus(&mut IDLE_BUFFERS.lock(), memory);
     }
 }
 
 /// Adds a buffer to the pool. Returns a surplus buffer, which is never in huge pages, if the pool is over its limit.
-fn return_to_pool(idle: &mut VecDeque<BufferMemory>, memory: BufferMemory) -> Option<BufferMemory> {
+fn add_to_pool_and_evict_surplus(idle: &mut VecDeque<BufferMemory>, memory: BufferMemory) -> Option<BufferMemory> {
     match memory {
         BufferMemory::Huge(_) => idle.push_back(memory),
         BufferMemory::Heap(_) => idle.push_front(memory),
@@ -184,8 +184,8 @@ mod tests {
         let mut idle = VecDeque::new();
         let mut surplus = Vec::new();
         for huge in map_huge_page_buffers().unwrap() {
-            surplus.extend(return_to_pool(&mut idle, huge));
-            surplus.extend(return_to_pool(&mut idle, BufferMemory::Heap(Box::default())));
+            surplus.extend(add_to_pool_and_evict_surplus(&mut idle, huge));
+            surplus.extend(add_to_pool_and_evict_surplus(&mut idle, BufferMemory::Heap(Box::default())));
             assert!(matches!(idle.back(), Some(BufferMemory::Huge(_))));
         }
         assert_eq!((idle.len(), surplus.len()), (max_idle_buffers(), max_idle_buffers()));

@@ -23,9 +23,9 @@ use crate::types::{
 };
 
 impl Ballast {
-    #[deprecated(note = "renamed to `resize_for_free_space`")]
+    #[deprecated(note = "renamed to `resize_and_get_usable_space`")]
     pub fn keep(&self, free_space: u64) -> u64 {
-        self.resize_for_free_space(free_space)
+        self.resize_and_get_usable_space(free_space)
     }
 }
 
@@ -88,6 +88,16 @@ impl ClusterGeneration {
 }
 
 impl ClusterMap {
+    #[deprecated(note = "renamed to `outages_leave_under_two_nodes`")]
+    pub fn lacks_second_node(&self) -> bool {
+        self.outages_leave_under_two_nodes()
+    }
+
+    #[deprecated(note = "renamed to `out_disk_must_keep_pieces`")]
+    pub fn pins_pieces_on(&self, disk: DiskId) -> bool {
+        self.out_disk_must_keep_pieces(disk)
+    }
+
     #[deprecated(note = "renamed to `required_level`")]
     pub fn level(&self) -> ClusterLevel {
         self.required_level()
@@ -171,9 +181,9 @@ impl DiskScheduler {
         self.run_io(io, work).await
     }
 
-    #[deprecated(note = "renamed to `start_client_io`")]
+    #[deprecated(note = "renamed to `track_client_io`")]
     pub fn start_client(&self, io: DiskIo) -> DiskIoGuard<'_> {
-        self.start_client_io(io)
+        self.track_client_io(io)
     }
 }
 
@@ -188,9 +198,9 @@ impl ErasureScheme {
         self.parity_shards()
     }
 
-    #[deprecated(note = "renamed to `applies_to_len`")]
+    #[deprecated(note = "renamed to `is_long_enough_to_shard`")]
     pub fn applies_to(self, stored_len: u32) -> bool {
-        self.applies_to_len(stored_len)
+        self.is_long_enough_to_shard(stored_len)
     }
 }
 

@@ -115,7 +115,7 @@ pub fn reports_fd_exhaustion(message: &str) -> bool {
 ///
 /// # Errors
 /// Descriptors are exhausted.
-pub fn check_free_for_disk() -> io::Result<()> {
+pub fn probe_enough_fds_for_disk() -> io::Result<()> {
     match (0..FDS_PER_DISK).map(|_| File::open("/dev/null")).collect::<io::Result<Vec<_>>>() {
         Err(error) if is_fd_exhaustion(&error) => Err(error),
         _ => Ok(()),

@@ -241,7 +241,7 @@ pub fn shrinkable_cache_bytes(bytes: usize) -> usize {
     bytes / 4 * 3
 }
 
-/// Lets uploads borrow the memory of the caches. The caller must then call [`shrink_caches_for_uploads`] regularly.
+/// Lets uploads borrow the memory of the caches. The caller must then call [`resize_caches_for_uploads`] regularly.
 pub fn allow_lending_to_uploads() {
     LENDABLE_BYTES.store(
         limit(MemoryPart::ChunkCache).saturating_add(shrinkable_cache_bytes(limit(MemoryPart::BlockCache))),
@@ -255,7 +255,7 @@ pub fn lendable_bytes() -> usize {
 }
 
 /// Resizes the caches, so that they leave free what `upload_bytes` take beyond [`MemoryPart::Uploads`].
-pub fn shrink_caches_for_uploads(upload_bytes: usize) {
+pub fn resize_caches_for_uploads(upload_bytes: usize) {
     let borrowed = upload_bytes.saturating_sub(limit(MemoryPart::Uploads));
     let steps = borrowed.div_ceil((lendable_bytes() / MAX_PRESSURE_STEPS).max(1)).min(MAX_PRESSURE_STEPS);
     if LENT_STEPS.swap(steps, Relaxed) != steps {

@@ -61,7 +61,12 @@ impl<'a> IndexBatch<'a> {
 
     /// Stores a chunk's new location, and queues the segment record of its previous entry `previous`, if any, for hole
     /// punching.
-    pub fn insert(&mut self, id: ChunkId, previous: Option<&ChunkIndexEntry>, entry: ChunkIndexEntry) {
+    pub fn insert_and_free_previous(
+        &mut self,
+        id: ChunkId,
+        previous: Option<&ChunkIndexEntry>,
+        entry: ChunkIndexEntry,
+    ) {
         if let Some(previous) = previous {
             self.uncount_and_queue_hole_punch(&id, previous);
         }
@@ -73,11 +78,11 @@ impl<'a> IndexBatch<'a> {
             *end = (*end).max(entry.location.offset + record_header_len(entry.len) as u64 + u64::from(entry.len));
         }
         self.update(id, entry);
-        self.add_to_worklist(Worklist::New, id);
+        self.add_to_worklist_if_enabled(Worklist::New, id);
     }
 
     /// Puts a piece on a worklist, if the index keeps worklists.
-    pub fn add_to_worklist(&mut self, list: Worklist, id: ChunkId) {
+    pub fn add_to_worklist_if_enabled(&mut self, list: Worklist, id: ChunkId) {
         if self.index.has_worklists() {
             self.changes.set_work_item(list, &id, Some(rand::random()));
             self.added_work.insert((list, id));

@@ -11,20 +11,28 @@ use crate::store::ChunkStore;
 
 impl ChunkStore {
     pub async fn add_deletion_candidates(&self, added: Vec<ChunkId>) -> Result<(), DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::UpdateCandidates { removed: Some(Vec::new()), added, responder })
-            .await
-            .map(drop)
+        self.send_to_committer_and_wait(|responder| CommitOp::UpdateCandidates {
+            removed: Some(Vec::new()),
+            added,
+            responder,
+        })
+        .await
+        .map(drop)
     }
 
     /// Keeps these candidates on disk, or all of them with `None`.
     pub async fn withdraw_deletion_candidates(&self, removed: Option<Vec<ChunkId>>) -> Result<(), DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::UpdateCandidates { removed, added: Vec::new(), responder })
-            .await
-            .map(drop)
+        self.send_to_committer_and_wait(|responder| CommitOp::UpdateCandidates {
+            removed,
+            added: Vec::new(),
+            responder,
+        })
+        .await
+        .map(drop)
     }
 
     /// Durably deletes each piece that is still a candidate, and returns for each whether it did.
     pub async fn delete_if_still_candidates(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::DeleteCandidates { ids, responder }).await
+        self.send_to_committer_and_wait(|responder| CommitOp::DeleteCandidates { ids, responder }).await
     }
 }

@@ -122,7 +122,7 @@ fn commit_batch(shared: &ChunkStoreState, pending: &mut Vec<CommitOp>, candidate
     }
     let frees_space = batch.frees_space;
     if let Err(error) = result.and_then(|()| batch.write()) {
-        shared.mark_index_failed("failed to update the chunk index", error.database_error_kind(), &error);
+        shared.fail_disk_for_index_error("failed to update the chunk index", error.database_error_kind(), &error);
         let error = DiskError::from(error);
         replies.into_iter().for_each(|replies| replies.send_error(&error));
         return;
@@ -232,7 +232,7 @@ fn apply_op(
             finished.iter().try_for_each(|item| batch.remove_work_unless_readded(item))?;
             for (list, id) in added {
                 if batch.current_entry(&id)?.is_some() {
-                    batch.add_to_worklist(list, id);
+                    batch.add_to_worklist_if_enabled(list, id);
                     // A garbage hint is not repeated. Other additions replace items, which a crash restores with them.
                     batch.needs_sync |= list == Worklist::Garbage && finished.is_empty();
                 }
@@ -275,7 +275,7 @@ fn index_record(
             let later = existing.touched_ms.max(entry.touched_ms);
             touch_entry(batch, id, existing, later);
         }
-        previous => batch.insert(id, previous.as_ref(), entry),
+        previous => batch.insert_and_free_previous(id, previous.as_ref(), entry),
     }
     Ok(())
 }

@@ -55,16 +55,18 @@ enum CopyReadError {
 
 impl CopyReader {
     /// Reads and verifies a range of a chunk's bytes.
-    pub fn read(&self, id: &ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, DiskError> {
+    pub fn read_verified_range(&self, id: &ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, DiskError> {
         let read = |entry: &ChunkIndexEntry| {
             if range.start > range.end || range.end > entry.len {
                 return Err(DiskError::Refused(format!("invalid range: the chunk has {} bytes", entry.len)));
             }
             let blocks =
                 all_blocks_mask(range.end) & !all_blocks_mask(range.start - range.start % CHECKSUM_BLOCK_LEN as u32);
-            Ok(self.read_with_retry(id, entry, blocks, |segments| read::read_range(segments, entry, range.clone())))
+            Ok(self.read_with_retry_or_mark_corrupt(id, entry, blocks, |segments| {
+                read::read_range(segments, entry, range.clone())
+            }))
         };
-        self.read_current_copy(id, read).map(|(_, pieces)| pieces)
+        self.look_up_and_read_retrying_if_moved(id, read).map(|(_, pieces)| pieces)
     }
 
     /// Fully verifies a chunk and returns its location. A copy that verifies no longer counts as corrupt.
@@ -72,9 +74,11 @@ impl CopyReader {
         let verify = |entry: &ChunkIndexEntry| {
             // Check the file first: one that was deleted but is still open reads correctly until the next restart.
             self.require_segment_holds_copy(id, entry)?;
-            self.read_with_retry(id, entry, 0, |segments| read::verify_copy(segments, id, entry))
+            self.read_with_retry_or_mark_corrupt(id, entry, 0, |segments| {
+                read::verify_copy_and_headers(segments, id, entry)
+            })
         };
-        let (at, verified) = self.read_current_copy(id, |entry| Ok(verify(entry)))?;
+        let (at, verified) = self.look_up_and_read_retrying_if_moved(id, |entry| Ok(verify(entry)))?;
         if verified == VerifiedCopy::Intact {
             self.shared.segments.corrupt.remove(id, at);
         }
@@ -82,12 +86,12 @@ impl CopyReader {
     }
 
     /// Verifies the copy that `entry` describes against `data`, the chunk's bytes.
-    pub fn check_copy(&self, id: &ChunkId, entry: &ChunkIndexEntry, data: &[Bytes]) -> ExistingCopy {
-        maintenance::check_segment_file(&self.shared, entry.location.segment);
+    pub fn verify_copy_or_mark_corrupt(&self, id: &ChunkId, entry: &ChunkIndexEntry, data: &[Bytes]) -> ExistingCopy {
+        maintenance::detect_and_record_segment_loss(&self.shared, entry.location.segment);
         if self.shared.segments.known_damage(id, entry).is_some() || block_checksums(data) != entry.checksums {
             return ExistingCopy::Bad(entry.location);
         }
-        match self.read_with_retry(id, entry, 0, |segments| read::verify_checksums(segments, entry)) {
+        match self.read_with_retry_or_mark_corrupt(id, entry, 0, |segments| read::verify_checksums(segments, entry)) {
             Ok(()) => ExistingCopy::Good(entry.location),
             Err(CopyReadError::Gone) => ExistingCopy::Gone,
             Err(
@@ -98,7 +102,7 @@ impl CopyReader {
 
     /// Fails if the copy's segment was deleted, or ends before the copy does.
     fn require_segment_holds_copy(&self, id: &ChunkId, entry: &ChunkIndexEntry) -> Result<(), CopyReadError> {
-        maintenance::check_segment_file(&self.shared, entry.location.segment);
+        maintenance::detect_and_record_segment_loss(&self.shared, entry.location.segment);
         match self.shared.segments.known_damage(id, entry) {
             Some(damage) if damage.is_gone(entry.len) => Err(CopyReadError::Missing),
             Some(damage) if damage.lost_segment.is_some() => Err(CopyReadError::Corrupt),
@@ -106,7 +110,7 @@ impl CopyReader {
         }
     }
 
-    fn read_current_copy<T>(
+    fn look_up_and_read_retrying_if_moved<T>(
         &self,
         id: &ChunkId,
         read: impl Fn(&ChunkIndexEntry) -> Result<Result<T, CopyReadError>, DiskError>,
@@ -127,7 +131,7 @@ impl CopyReader {
 
     /// Reads a copy, with one retry. A copy that is still indexed and fails verification twice is recorded as corrupt.
     /// A failure in `blocks` that are already known to be bad is not retried.
-    fn read_with_retry<T>(
+    fn read_with_retry_or_mark_corrupt<T>(
         &self,
         id: &ChunkId,
         entry: &ChunkIndexEntry,

@@ -301,7 +301,7 @@ impl CrashHarness {
         self.open();
         self.check_all().await;
         // Recovery must not have relied on data that was only cached.
-        self.disk.evict_clean_pages();
+        self.disk.drop_pages_lost_by_failed_fsync();
         self.check_all().await;
     }
 
@@ -427,7 +427,7 @@ fn data_of_a_failed_fsync_is_not_trusted_after_a_restart() {
         assert_eq!(harness.store().list(None, 10).unwrap().len(), 1, "a chunk that is only cached must not be indexed");
         // After a second put the chunk is durable, whatever the kernel evicts.
         assert!(harness.put(&[7]).await.iter().all(|(_, result)| result.is_ok()));
-        harness.disk.evict_clean_pages();
+        harness.disk.drop_pages_lost_by_failed_fsync();
         harness.check_all().await;
         harness.check_all_space_is_freed().await;
     });

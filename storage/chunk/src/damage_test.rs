@@ -100,7 +100,7 @@ async fn a_corrupt_copy_serves_its_good_blocks_and_does_not_count_until_it_is_re
     let id = chunk(0).0;
     fixture.flip_byte(block_offset(0, 1) + 5);
     let before = fs::read(fixture.segment_path()).unwrap();
-    assert!(matches!(fixture.store.verify_read_only(id).await, Err(DiskError::Corrupt)));
+    assert!(matches!(fixture.store.verify_without_repair(id).await, Err(DiskError::Corrupt)));
     assert!(matches!(fixture.store.verify(id).await, Err(DiskError::Corrupt)));
     maintenance::reclaim_space(&fixture.store.shared).unwrap();
     assert!(fs::read(fixture.segment_path()).unwrap() == before);
@@ -128,7 +128,7 @@ async fn a_copy_that_verifies_again_counts_again() {
     fixture.flip_byte(block_offset(0, 0));
     assert_eq!(fixture.served_blocks(0).await, [false, true, true]);
     fixture.flip_byte(block_offset(0, 0));
-    fixture.store.verify_read_only(id).await.unwrap();
+    fixture.store.verify_without_repair(id).await.unwrap();
     assert_eq!(fixture.store.touch(vec![id]).await.unwrap(), [true]);
 }
 
@@ -138,11 +138,11 @@ async fn inspecting_a_damaged_record_header_writes_nothing() {
     let id = chunk(0).0;
     fixture.flip_byte(FIRST_RECORD_OFFSET + 20);
     let before = fs::read(fixture.segment_path()).unwrap();
-    assert!(matches!(fixture.store.verify_read_only(id).await, Err(DiskError::Corrupt)));
+    assert!(matches!(fixture.store.verify_without_repair(id).await, Err(DiskError::Corrupt)));
     assert!(fs::read(fixture.segment_path()).unwrap() == before);
     assert_eq!((fixture.served_blocks(0).await, fixture.damage(0).unwrap().bad_blocks), (vec![true; 3], 0));
     fixture.put(0).await;
-    fixture.store.verify_read_only(id).await.unwrap();
+    fixture.store.verify_without_repair(id).await.unwrap();
 }
 
 #[tokio::test]
@@ -151,7 +151,7 @@ async fn wrong_bytes_with_valid_checksums_stay_unserved_after_a_restart_and_a_pu
     for seed in [2, 3] {
         fixture.store.put(chunk(seed).0, chunk(9).1).await.unwrap();
     }
-    assert!(matches!(fixture.store.verify_read_only(chunk(2).0).await, Err(DiskError::Corrupt)));
+    assert!(matches!(fixture.store.verify_without_repair(chunk(2).0).await, Err(DiskError::Corrupt)));
     let fixture = fixture.restart(|_| ()).await;
     assert_eq!(fixture.served_blocks(2).await, [false; 3]);
     for seed in [2, 3] {
@@ -198,7 +198,7 @@ async fn the_number_of_a_deleted_segment_is_not_reused_and_the_file_can_be_put_b
     fixture.put(2).await;
     assert!(!fixture.segment_path().exists());
     fs::write(fixture.segment_path(), saved).unwrap();
-    maintenance::check_segment_files(&fixture.store.shared, 0, 9);
+    maintenance::detect_lost_segment_files(&fixture.store.shared, 0, 9);
     assert_eq!((fixture.damage(0), fixture.served_blocks(0).await), (None, vec![true; 3]));
 }
 

@@ -55,9 +55,9 @@ impl ChunkStore {
         self.can_punch_holes()
     }
 
-    #[deprecated(note = "renamed to `verify_read_only`")]
+    #[deprecated(note = "renamed to `verify_without_repair`")]
     pub async fn inspect(&self, id: ChunkId) -> Result<(), DiskError> {
-        self.verify_read_only(id).await
+        self.verify_without_repair(id).await
     }
 
     #[deprecated(note = "renamed to `has_failed`")]
@@ -85,9 +85,9 @@ impl ChunkStore {
         self.worklist_addition_count(list)
     }
 
-    #[deprecated(note = "renamed to `finish_loss_scan`")]
+    #[deprecated(note = "renamed to `forget_resolved_lost_segments`")]
     pub fn losses_scanned(&self, loss_count: u64, needed: &BTreeSet<u64>) -> Result<(), DiskError> {
-        self.finish_loss_scan(loss_count, needed)
+        self.forget_resolved_lost_segments(loss_count, needed)
     }
 
     #[deprecated(note = "renamed to `list_work`")]

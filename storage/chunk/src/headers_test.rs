@@ -86,7 +86,7 @@ async fn a_rebuild_reads_no_payload_of_older_segments_and_reads_still_verify() {
     overwrite_page(&disk, 1, record_offset(0) + SEGMENT_PAGE_LEN, 0xff);
     assert!(matches!(store.get(chunk_id(0), 0..LEN).await, Err(DiskError::Corrupt)));
     for number in 1..CHUNKS {
-        store.verify_read_only(chunk_id(number)).await.unwrap();
+        store.verify_without_repair(chunk_id(number)).await.unwrap();
     }
     close(store).await;
 }
@@ -170,7 +170,7 @@ async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
     let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
     assert_eq!((disk.sync_count(), store.usage().chunks), (2 * 3, u64::from(CHUNKS)), "only three segments were left");
     for number in 0..CHUNKS {
-        store.verify_read_only(chunk_id(number)).await.unwrap();
+        store.verify_without_repair(chunk_id(number)).await.unwrap();
     }
     close(store).await;
 }

@@ -18,7 +18,7 @@ pub fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
 
 /// Whether holes take effect in `directory`, which the caller has locked. `None` if the test could not run, as on a full
 /// disk. Blocks the thread.
-pub fn can_punch_holes(directory: &Path) -> Option<bool> {
+pub fn test_hole_punching_with_file(directory: &Path) -> Option<bool> {
     probe_with(directory, |file| punch_hole(file, 0, TRIAL_LEN))
 }
 
@@ -61,7 +61,7 @@ mod tests {
     fn a_hole_counts_only_if_it_frees_space() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        assert_eq!(can_punch_holes(path), Some(true));
+        assert_eq!(test_hole_punching_with_file(path), Some(true));
         assert_eq!(probe_with(path, |_| Ok(())), Some(false), "the call is ignored");
         let write_zeros = |file: &File| file.write_all_at(&vec![0; TRIAL_LEN as usize], 0);
         assert_eq!(probe_with(path, write_zeros), Some(false), "the range is only cleared");

@@ -50,7 +50,7 @@ impl HotReads {
         }
         let _reading = self.read_lock.try_lock()?;
         let entry = shared.index.get_cached(id);
-        let bytes = entry.and_then(|entry| read::read_cached(&shared.segments, &entry, range));
+        let bytes = entry.and_then(|entry| read::read_verified_if_in_page_cache(&shared.segments, &entry, range));
         if bytes.is_none() {
             slot.store(0, Ordering::Relaxed);
         }

@@ -31,22 +31,27 @@ const PUNCH_BATCH_LEN: usize = 256;
 /// segments take less than three minutes.
 const SEGMENT_CHECKS_PER_INTERVAL: usize = 128;
 
-/// Runs the maintenance loop until the stop signal. `unprobed_dir` is the store's directory if [`probe_hole_punching`] is still due.
-pub fn run(shared: &ChunkStoreState, mut unprobed_dir: Option<PathBuf>) {
+/// Runs the maintenance loop until the stop signal. `unprobed_dir` is the store's directory if [`probe_and_record_hole_support`] is still due.
+pub fn run_maintenance_loop(shared: &ChunkStoreState, mut unprobed_dir: Option<PathBuf>) {
     let mut checkpoint = *shared.committed.lock();
     let mut last_checkpoint_at = Instant::now();
     // Reclaim the space that the previous process left pending.
     let mut reclaim_now = true;
     let mut next_check = 0;
     let mut upkeep = || {
-        refresh_disk_status(shared);
+        refresh_space_or_fail_disk(shared);
         if last_checkpoint_at.elapsed() >= CHECKPOINT_INTERVAL {
             last_checkpoint_at = Instant::now();
-            unprobed_dir
-                .take_if(|root| shared.free_space.bytes_above_reserve() > 0 && probe_hole_punching(shared, root));
-            next_check = check_segment_files(shared, next_check, SEGMENT_CHECKS_PER_INTERVAL);
+            unprobed_dir.take_if(|root| {
+                shared.free_space.bytes_above_reserve() > 0 && probe_and_record_hole_support(shared, root)
+            });
+            next_check = detect_lost_segment_files(shared, next_check, SEGMENT_CHECKS_PER_INTERVAL);
             if let Err(error) = write_checkpoint_if_advanced(shared, &mut checkpoint) {
-                shared.mark_index_failed("failed to checkpoint the chunk index", error.database_error_kind(), &error);
+                shared.fail_disk_for_index_error(
+                    "failed to checkpoint the chunk index",
+                    error.database_error_kind(),
+                    &error,
+                );
             }
         }
     };
@@ -76,8 +81,8 @@ pub fn run(shared: &ChunkStoreState, mut unprobed_dir: Option<PathBuf>) {
 }
 
 /// Records whether holes take effect in `directory`. Returns `false` if the test could not run, as on a full disk.
-pub fn probe_hole_punching(shared: &ChunkStoreState, directory: &Path) -> bool {
-    let result = holes::can_punch_holes(directory);
+pub fn probe_and_record_hole_support(shared: &ChunkStoreState, directory: &Path) -> bool {
+    let result = holes::test_hole_punching_with_file(directory);
     if result == Some(false) {
         shared.disable_hole_punching();
     }
@@ -86,17 +91,17 @@ pub fn probe_hole_punching(shared: &ChunkStoreState, directory: &Path) -> bool {
 
 /// Checks the files of the active segment and of up to `limit` segments from `from` on. Returns the segment number at
 /// which the next call continues.
-pub fn check_segment_files(shared: &ChunkStoreState, from: u64, limit: usize) -> u64 {
+pub fn detect_lost_segment_files(shared: &ChunkStoreState, from: u64, limit: usize) -> u64 {
     let SegmentsToCheck { active, numbers } = shared.segments.numbers_to_check(from, limit);
-    numbers.iter().chain(&active).for_each(|number| check_segment_file(shared, *number));
+    numbers.iter().chain(&active).for_each(|number| detect_and_record_segment_loss(shared, *number));
     numbers.last().filter(|_| numbers.len() == limit).map_or(0, |last| last.saturating_add(1))
 }
 
 /// Checks that a segment's file still exists at its full length, and logs an error if it was newly deleted or
 /// truncated.
-pub fn check_segment_file(shared: &ChunkStoreState, number: u64) {
-    // Ignore errors: they concern the whole disk, which `refresh_disk_status` and the node's I/O probe monitor.
-    let Ok(Some(loss)) = shared.segments.detect_loss(number) else { return };
+pub fn detect_and_record_segment_loss(shared: &ChunkStoreState, number: u64) {
+    // Ignore errors: they concern the whole disk, which `refresh_space_or_fail_disk` and the node's I/O probe monitor.
+    let Ok(Some(loss)) = shared.segments.detect_and_record_new_loss(number) else { return };
     shared.metrics.corrupt.increment(1);
     tracing::error!(
         disk = %shared.options.label, file = segment_file_name(number), truncated = loss == SegmentLoss::Truncated,
@@ -117,11 +122,14 @@ pub fn write_checkpoint_if_advanced(shared: &ChunkStoreState, last: &mut RecordL
 
 /// Refreshes the free space and publishes metrics. Marks the disk as failed if its directory is gone (unplugged or
 /// moved), because writes to files that are still open would succeed and then be lost.
-pub fn refresh_disk_status(shared: &ChunkStoreState) {
+pub fn refresh_space_or_fail_disk(shared: &ChunkStoreState) {
     match shared.segments.dir().space() {
         Ok(space) => {
-            let free =
-                shared.options.ballast.as_ref().map_or(space.free, |ballast| ballast.resize_for_free_space(space.free));
+            let free = shared
+                .options
+                .ballast
+                .as_ref()
+                .map_or(space.free, |ballast| ballast.resize_and_get_usable_space(space.free));
             shared.free_space.set(FileSystemSpace { free, ..space });
         }
         Err(error) => shared.mark_failed("failed to access the segment directory", &error),
@@ -165,7 +173,7 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
         let mut punched = BTreeSet::new();
         for freed in &freed {
             supervisor::mark_thread_busy();
-            match reclaim_record(shared, freed)? {
+            match punch_hole_over_freed_record(shared, freed)? {
                 ReclaimOutcome::Punched => drop(punched.insert(freed.location.segment)),
                 ReclaimOutcome::NothingToDo => {}
                 ReclaimOutcome::Failed => continue,
@@ -211,7 +219,7 @@ enum ReclaimOutcome {
 }
 
 /// Returns the disk space of one unused segment record to the file system, by punching a hole over it.
-fn reclaim_record(shared: &ChunkStoreState, freed: &FreedRecord) -> Result<ReclaimOutcome, ChunkError> {
+fn punch_hole_over_freed_record(shared: &ChunkStoreState, freed: &FreedRecord) -> Result<ReclaimOutcome, ChunkError> {
     if shared.index.get(&freed.id)?.is_some_and(|entry| entry.location == freed.location) {
         // This should be impossible. If it happens, keep the chunk and leak the space.
         tracing::error!(chunk = %freed.id, "an indexed chunk was queued for hole punching; keeping the chunk");

@@ -58,7 +58,11 @@ pub fn is_short_range(range: &Range<u32>) -> bool {
 }
 
 /// Returns a short range of the chunk's bytes, if it is in the page cache and verifies. Does not wait for a read.
-pub fn read_cached(segments: &SegmentTable, entry: &ChunkIndexEntry, range: &Range<u32>) -> Option<Bytes> {
+pub fn read_verified_if_in_page_cache(
+    segments: &SegmentTable,
+    entry: &ChunkIndexEntry,
+    range: &Range<u32>,
+) -> Option<Bytes> {
     if !is_short_range(range) || range.end > entry.len {
         return None;
     }
@@ -149,7 +153,11 @@ pub enum VerifiedCopy {
 }
 
 /// Fully verifies a copy: its block checksums, its hash and its record's header.
-pub fn verify_copy(segments: &SegmentTable, id: &ChunkId, entry: &ChunkIndexEntry) -> Result<VerifiedCopy, ReadFault> {
+pub fn verify_copy_and_headers(
+    segments: &SegmentTable,
+    id: &ChunkId,
+    entry: &ChunkIndexEntry,
+) -> Result<VerifiedCopy, ReadFault> {
     let file = segments.open_file(entry.location.segment)?;
     // Treat an unreadable header like a damaged one.
     let segment = read_segment_header(&*file).ok().flatten();

@@ -15,9 +15,9 @@ use cairn_storage_base::durable;
 use crate::ChunkStoreOptions;
 use crate::error::ChunkError;
 use crate::file::{RealSegmentDir, SegmentDir};
-use crate::holes::can_punch_holes;
+use crate::holes::test_hole_punching_with_file;
 use crate::index::ChunkIndex;
-use crate::recover::{ChunkStoreDir, PayloadCheck, ReplayReport, replay_segments};
+use crate::recover::{ChunkStoreDir, PayloadCheck, ReplayReport, replay_segments_and_checkpoint};
 use crate::segments::SegmentTable;
 
 /// A file in a partial index that was begun while the store had no index. It lists the segments.
@@ -31,10 +31,10 @@ pub fn index_path(disk: &Path) -> PathBuf {
 /// Whether the disk has segments but no index at `index`, so that opening its store takes a seek for every chunk.
 /// Returns false after an I/O error, which opening the store reports. Blocks the thread.
 pub fn needs_index_rebuild(disk: &Path, index: &Path) -> bool {
-    is_index_missing(index, &RealSegmentDir(disk.join("chunks/segments")))
+    has_segments_but_no_index(index, &RealSegmentDir(disk.join("chunks/segments")))
 }
 
-pub fn is_index_missing(index: &Path, segments: &dyn SegmentDir) -> bool {
+pub fn has_segments_but_no_index(index: &Path, segments: &dyn SegmentDir) -> bool {
     index.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         && segments.list().is_ok_and(|numbers| !numbers.is_empty())
 }
@@ -51,7 +51,7 @@ pub fn rebuild_index_at(disk: &Path, index: &Path, options: ChunkStoreOptions) -
     if !root.join("FORMAT").exists() {
         return Err(ChunkError::NotAStore { path: root, why: "there is no FORMAT file" });
     }
-    let store = ChunkStoreDir::lock_or_create(disk)?;
+    let store = ChunkStoreDir::create_if_missing_and_lock(disk)?;
     require_parent_dir(index)?;
     discard_partial_index(index)?;
     rebuild_and_replace_index(&store, index, &store.open_segments(&options), &options)
@@ -96,14 +96,17 @@ pub fn rebuild_and_replace_index(
         discard_partial_index(path)?;
     }
     // Without hole punching, the torn records of earlier crashes remain in any segment.
-    let payload_check =
-        if can_punch_holes(&store.root) == Some(true) { PayloadCheck::PossiblyTorn } else { PayloadCheck::All };
-    let build_result = ChunkIndex::open(&new, options).and_then(|index| {
+    let payload_check = if test_hole_punching_with_file(&store.root) == Some(true) {
+        PayloadCheck::PossiblyTorn
+    } else {
+        PayloadCheck::All
+    };
+    let build_result = ChunkIndex::open_or_create(&new, options).and_then(|index| {
         if !path.exists() {
             durable::write_atomic(&new.join(RESUME_MARKER_FILE), &marker, durable::PRIVATE_MODE)
                 .map_err(ChunkError::io_mapper(format!("failed to create a file in {}", new.display())))?;
         }
-        let report = replay_segments(&index, segments, options, payload_check)?.0;
+        let report = replay_segments_and_checkpoint(&index, segments, options, payload_check)?.0;
         index.flush().map(|()| report)
     });
     // If the partial index itself has failed, the next attempt starts over.

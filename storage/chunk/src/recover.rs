@@ -22,7 +22,7 @@ use crate::error::ChunkError;
 use crate::file::{RealSegmentDir, SegmentDir, SegmentFile, open_segment_dir, segment_file_name};
 use crate::format::{FIRST_RECORD_OFFSET, RecordHeader, SegmentHeader, record_len};
 use crate::index::{ChunkIndex, ChunkIndexEntry, IndexChanges, RecordLocation};
-use crate::scan::{find_corrupt_blocks, read_segment_header, scan_records, verify_payload};
+use crate::scan::{corrupt_block_mask_unless_torn, read_segment_header, scan_records, verify_payload};
 use crate::segments::SegmentTable;
 
 /// The format version of the store's directory, as recorded in its `STORE_FORMAT_VERSION` file.
@@ -65,11 +65,11 @@ pub struct ChunkStoreDir {
 
 impl ChunkStoreDir {
     /// Locks a disk's chunk store, creating it if needed. A store with a newer format is left untouched.
-    pub fn lock_or_create(disk: &Path) -> Result<Self, ChunkError> {
+    pub fn create_if_missing_and_lock(disk: &Path) -> Result<Self, ChunkError> {
         let root = disk.join("chunks");
         let format = root.join("FORMAT");
         let format_version = match std::fs::read_to_string(&format) {
-            Ok(text) => Some(parse_format(&root, &text)?),
+            Ok(text) => Some(parse_supported_format_version(&root, &text)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(ChunkError::io_mapper(format.display().to_string())(error)),
         };
@@ -101,7 +101,7 @@ pub fn segment_path(disk: &Path, number: u64) -> PathBuf {
     disk.join("chunks/segments").join(segment_file_name(number))
 }
 
-fn parse_format(root: &Path, text: &str) -> Result<u32, ChunkError> {
+fn parse_supported_format_version(root: &Path, text: &str) -> Result<u32, ChunkError> {
     let not_a_store = |why| ChunkError::NotAStore { path: root.to_owned(), why };
     let version = text
         .trim_end()
@@ -129,7 +129,7 @@ fn lock_store_dir(root: &Path) -> Result<File, ChunkError> {
 /// Replays the segments from the index's checkpoint on, then writes a new checkpoint. Read errors may be transient, so
 /// a segment with unreadable pages is replayed at every start until it can be read. Also returns the next segment
 /// number. Numbers are never reused, because the index may still refer to a deleted segment.
-pub fn replay_segments(
+pub fn replay_segments_and_checkpoint(
     index: &ChunkIndex,
     segments: &SegmentTable,
     options: &ChunkStoreOptions,
@@ -210,7 +210,7 @@ impl SegmentReplayer<'_> {
                 return Ok(false);
             }
         };
-        let Some(header) = header else { return self.handle_missing_header(number, end).map(|()| true) };
+        let Some(header) = header else { return self.remove_or_report_headerless(number, end).map(|()| true) };
         file.sync().map_err(io_error())?;
         let is_fully_read = self.replay_records(number, &*file, &header, start, payload_check)?;
         // Free preallocated space durably, because this segment is not visited again.
@@ -222,7 +222,7 @@ impl SegmentReplayer<'_> {
 
     /// Handles a segment without a valid header: removes it if it never held a record, otherwise reports it as
     /// unreadable. The header is durable before the first record is written, so a short file without one is unused.
-    fn handle_missing_header(&mut self, number: u64, end: u64) -> Result<(), ChunkError> {
+    fn remove_or_report_headerless(&mut self, number: u64, end: u64) -> Result<(), ChunkError> {
         if end <= FIRST_RECORD_OFFSET && self.segments.live_totals(number).chunks == 0 {
             self.segments.dir().remove(number).map_err(ChunkError::io_mapper("failed to remove an unused segment"))?;
             self.segments.unregister(number);
@@ -249,8 +249,13 @@ impl SegmentReplayer<'_> {
                 next_hole = file.next_hole(offset).unwrap_or(offset);
             }
             let is_complete = offset + record_len(record.len) <= next_hole;
-            is_fully_read &=
-                self.replay_record(&mut batch, file, RecordLocation { segment: number, offset }, record, is_complete)?;
+            is_fully_read &= self.reindex_record_or_punch_torn(
+                &mut batch,
+                file,
+                RecordLocation { segment: number, offset },
+                record,
+                is_complete,
+            )?;
             if batch.len() >= REPLAY_BATCH_LEN {
                 std::mem::replace(&mut batch, IndexBatch::new(self.index, self.segments)).write()?;
             }
@@ -262,7 +267,7 @@ impl SegmentReplayer<'_> {
 
     /// Verifies one segment record and adds its chunk to the index. Returns `false` if it is needed but could not be
     /// read. `is_complete` means that the record is known not to be torn.
-    fn replay_record(
+    fn reindex_record_or_punch_torn(
         &mut self,
         batch: &mut IndexBatch<'_>,
         file: &dyn SegmentFile,
@@ -283,7 +288,7 @@ impl SegmentReplayer<'_> {
             Ok(true) => {}
             // An indexed record that fails verification is corrupt. The next read detects that and triggers a repair.
             _ if is_indexed => return Ok(true),
-            Ok(false) => match find_corrupt_blocks(file, location.offset, &record) {
+            Ok(false) => match corrupt_block_mask_unless_torn(file, location.offset, &record) {
                 Ok(Some(bad_blocks)) if previous.is_none() => {
                     tracing::warn!(chunk = %record.id, location = format_location(location), "a corrupt record is kept for its good blocks");
                     self.segments.corrupt.insert(record.id, location, bad_blocks);
@@ -319,7 +324,7 @@ impl SegmentReplayer<'_> {
                     marked_ms: None,
                     checksums: record.checksums,
                 };
-                batch.insert(record.id, previous.as_ref(), entry);
+                batch.insert_and_free_previous(record.id, previous.as_ref(), entry);
             }
         }
         Ok(true)

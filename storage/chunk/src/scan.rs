@@ -77,7 +77,11 @@ pub fn scan_records(
 
 /// Returns the mask of bad blocks of a record that was written completely and has since been corrupted. Returns `None`
 /// if the record looks torn by an interrupted write, which leaves a short file or sectors of zeros.
-pub fn find_corrupt_blocks(file: &dyn SegmentFile, offset: u64, header: &RecordHeader) -> io::Result<Option<u128>> {
+pub fn corrupt_block_mask_unless_torn(
+    file: &dyn SegmentFile,
+    offset: u64,
+    header: &RecordHeader,
+) -> io::Result<Option<u128>> {
     let mut record = vec![0; record_len(header.len) as usize];
     match file.read_at(&mut record, offset) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),

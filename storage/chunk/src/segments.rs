@@ -66,7 +66,7 @@ struct SegmentState {
     is_retired: bool,
 }
 
-/// How a segment's file lost data, as found by [`SegmentTable::detect_loss`].
+/// How a segment's file lost data, as found by [`SegmentTable::detect_and_record_new_loss`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentLoss {
     Deleted,
@@ -170,7 +170,7 @@ impl SegmentTable {
 
     /// Checks whether the segment's file was deleted or truncated. Returns the kind of loss if it is new and the
     /// segment has indexed or pending records. Blocks the thread.
-    pub fn detect_loss(&self, number: u64) -> io::Result<Option<SegmentLoss>> {
+    pub fn detect_and_record_new_loss(&self, number: u64) -> io::Result<Option<SegmentLoss>> {
         // Read the expected length before examining the file, because the writer may extend the file meanwhile.
         let Some(expected_len) = self.state.lock().segments.get(&number).map(|segment| segment.len) else {
             return Ok(None);

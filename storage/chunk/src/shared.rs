@@ -78,7 +78,7 @@ impl ChunkStoreState {
     }
 
     /// Like [`Self::mark_failed`], for an error of the index, which may be on another device than the segments.
-    pub fn mark_index_failed(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
+    pub fn fail_disk_for_index_error(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
         self.mark_failed_with_kind(what, error, Some(kind));
     }
 

@@ -166,8 +166,8 @@ impl SimDisk {
     }
 
     /// Evicts the pages that the kernel considers clean.
-    pub fn evict_clean_pages(&self) {
-        self.0.state.lock().files.values_mut().for_each(SimFileState::evict_unwritten_pages);
+    pub fn drop_pages_lost_by_failed_fsync(&self) {
+        self.0.state.lock().files.values_mut().for_each(SimFileState::revert_unwritten_pages);
     }
 
     /// From now on the page at `offset` cannot be read.
@@ -223,12 +223,12 @@ impl SimDiskState {
         let mut files = BTreeMap::new();
         for (number, file) in &self.files {
             if self.durable_names.contains(number) || self.rng.random() {
-                files.insert(*number, file.after_crash(&mut self.rng));
+                files.insert(*number, file.random_state_after_crash(&mut self.rng));
             }
         }
         for (number, file) in &self.removed {
             if self.durable_names.contains(number) && !files.contains_key(number) && self.rng.random() {
-                files.insert(*number, file.after_crash(&mut self.rng));
+                files.insert(*number, file.random_state_after_crash(&mut self.rng));
             }
         }
         self.crash_image = Some(CrashImage { files });
@@ -262,7 +262,7 @@ impl SimFileState {
     }
 
     /// Evicts the pages that a failed fsync marked clean without writing them, so that their changes are lost.
-    fn evict_unwritten_pages(&mut self) {
+    fn revert_unwritten_pages(&mut self) {
         for number in std::mem::take(&mut self.unwritten_pages) {
             match self.durable_pages.get(&number) {
                 Some(page) => drop(self.pages.insert(number, page.clone())),
@@ -281,7 +281,7 @@ impl SimFileState {
         self.durable_len = self.len;
     }
 
-    fn after_crash(&self, rng: &mut StdRng) -> SimFileState {
+    fn random_state_after_crash(&self, rng: &mut StdRng) -> SimFileState {
         let mut pages = Pages::new();
         let survival_rate = *[0.0, 0.5, 0.5, 0.95, 1.0].get(rng.random_range(0..5)).unwrap();
         let all: BTreeSet<u64> = self.pages.keys().chain(self.durable_pages.keys()).copied().collect();

@@ -25,7 +25,7 @@ use crate::error::ChunkError;
 use crate::hot::HotReads;
 use crate::index::{ChunkIndex, ChunkIndexEntry, RecordLocation};
 use crate::read::VerifiedCopy;
-use crate::recover::{ChunkStoreDir, PayloadCheck, replay_segments};
+use crate::recover::{ChunkStoreDir, PayloadCheck, replay_segments_and_checkpoint};
 use crate::shared::ChunkStoreState;
 use crate::writer::{PutJob, SegmentWriter, WriterJob};
 use crate::{ChunkStoreOptions, maintenance, rebuild};
@@ -101,17 +101,17 @@ impl ChunkStore {
     /// Like [`ChunkStore::open`], with the index in the directory `index`, whose parent must exist. Either function
     /// first rebuilds a missing index; see [`needs_index_rebuild`](crate::needs_index_rebuild).
     pub fn open_with_index(dir: &Path, index: &Path, options: ChunkStoreOptions) -> Result<Arc<Self>, ChunkError> {
-        let store_dir = ChunkStoreDir::lock_or_create(dir)?;
+        let store_dir = ChunkStoreDir::create_if_missing_and_lock(dir)?;
         rebuild::require_parent_dir(index)?;
         let segments = store_dir.open_segments(&options);
-        if rebuild::is_index_missing(index, segments.dir()) {
+        if rebuild::has_segments_but_no_index(index, segments.dir()) {
             tracing::warn!(disk = %options.label, path = %index.display(), "rebuilding a missing chunk index");
             let report = rebuild::rebuild_and_replace_index(&store_dir, index, &segments, &options)?;
             tracing::info!(disk = %options.label, records = report.records, torn = report.torn, "rebuilt the chunk index");
         }
         rebuild::discard_partial_index(index)?;
-        let index = ChunkIndex::open(index, &options)?;
-        let (report, next_segment) = replay_segments(&index, &segments, &options, PayloadCheck::All)?;
+        let index = ChunkIndex::open_or_create(index, &options)?;
+        let (report, next_segment) = replay_segments_and_checkpoint(&index, &segments, &options, PayloadCheck::All)?;
         let summary = format!(
             "replayed {} records ({} bytes) from {} segments; {} torn records, {} unreadable segments",
             report.records,
@@ -128,9 +128,10 @@ impl ChunkStore {
         let committed = RecordLocation { segment: next_segment, offset: 0 };
         let running_reads = Arc::new(Semaphore::new(options.readers));
         let shared = Arc::new(ChunkStoreState::new(index, segments, options, committed, store_dir.lock));
-        let unprobed_dir = Some(store_dir.root).filter(|root| !maintenance::probe_hole_punching(&shared, root));
-        maintenance::check_segment_files(&shared, 0, usize::MAX);
-        maintenance::refresh_disk_status(&shared);
+        let unprobed_dir =
+            Some(store_dir.root).filter(|root| !maintenance::probe_and_record_hole_support(&shared, root));
+        maintenance::detect_lost_segment_files(&shared, 0, usize::MAX);
+        maintenance::refresh_space_or_fail_disk(&shared);
 
         let (jobs, job_queue) = mpsc::channel(QUEUE_CAPACITY / 2);
         let (ops, op_queue) = mpsc::channel(QUEUE_CAPACITY);
@@ -141,7 +142,7 @@ impl ChunkStore {
             writer: spawn_store_thread(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
             committer: spawn_store_thread(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
             maintenance: spawn_store_thread(tasks::CHUNK_KEEP, &shared, move || {
-                maintenance::run(&for_maintenance, unprobed_dir)
+                maintenance::run_maintenance_loop(&for_maintenance, unprobed_dir)
             })?,
         };
         let pending_reads = Arc::new(Semaphore::new(MAX_PENDING_READS));
@@ -179,7 +180,10 @@ impl ChunkStore {
                 return Err(DiskError::Refused(format!("chunk {id} already exists with a different length")));
             }
             let bytes = data.clone();
-            match self.run_blocking_read(move |reader| Ok(reader.check_copy(&id, &entry, &bytes))).await? {
+            match self
+                .run_blocking_read(move |reader| Ok(reader.verify_copy_or_mark_corrupt(&id, &entry, &bytes)))
+                .await?
+            {
                 ExistingCopy::Good(at) if self.touch_at(vec![id], Some(at)).await? == [true] => return Ok(()),
                 ExistingCopy::Good(_) | ExistingCopy::Gone => replaces = None,
                 ExistingCopy::Bad(at) => replaces = Some(at),
@@ -218,7 +222,7 @@ impl ChunkStore {
             vec![bytes]
         } else {
             let requested = range.clone();
-            let read = || self.run_blocking_read(move |reader| reader.read(&id, requested));
+            let read = || self.run_blocking_read(move |reader| reader.read_verified_range(&id, requested));
             let parts = self.scheduler.run_io(DiskIo::Read(range.len()), read).await??;
             self.hot_reads.record_read(&self.shared, &id, &range);
             parts
@@ -236,24 +240,24 @@ impl ChunkStore {
 
     async fn touch_at(&self, ids: Vec<ChunkId>, at: Option<RecordLocation>) -> Result<Vec<bool>, DiskError> {
         check_id_count(&ids)?;
-        self.commit_op_and_wait(|responder| CommitOp::Touch { ids, at, responder }).await
+        self.send_to_committer_and_wait(|responder| CommitOp::Touch { ids, at, responder }).await
     }
 
     /// Marks chunks as garbage, keeping the time of an earlier mark. Returns for each whether it exists. A crash may
     /// lose the marks.
     pub async fn mark_garbage(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
         check_id_count(&ids)?;
-        self.commit_op_and_wait(|responder| CommitOp::MarkGarbage { ids, responder }).await
+        self.send_to_committer_and_wait(|responder| CommitOp::MarkGarbage { ids, responder }).await
     }
 
     /// Durably deletes a chunk if it has been marked as garbage for at least `grace_ms` by this disk's clock, and
     /// returns whether it did. A concurrent touch or put either comes first and keeps the chunk, or comes later and
     /// does not find it. Concurrent calls share an fsync. The space is reclaimed shortly afterwards.
     pub async fn delete_if_marked_past_grace(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::Sweep { id, grace_ms, responder }).await
+        self.send_to_committer_and_wait(|responder| CommitOp::Sweep { id, grace_ms, responder }).await
     }
 
-    pub(crate) async fn commit_op_and_wait<T>(
+    pub(crate) async fn send_to_committer_and_wait<T>(
         &self,
         op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> CommitOp,
     ) -> Result<T, DiskError> {
@@ -316,7 +320,7 @@ impl ChunkStore {
 
     /// Verifies a chunk's blocks and hash without writing. Unlike in [`ChunkStore::verify`], a record with a damaged
     /// header is `Corrupt` until a put replaces it.
-    pub async fn verify_read_only(&self, id: ChunkId) -> Result<(), DiskError> {
+    pub async fn verify_without_repair(&self, id: ChunkId) -> Result<(), DiskError> {
         let inspect = move |reader: CopyReader| match reader.verify(&id)? {
             (at, VerifiedCopy::HeaderDamaged(_)) if reader.mark_corrupt(&id, at, 0, None) => Err(DiskError::Corrupt),
             _ => Ok(()),
@@ -388,7 +392,7 @@ impl ChunkStore {
     /// index.
     pub fn fail_if_index_corrupt(&self) {
         if let Some((kind, message)) = self.shared.index.corruption() {
-            self.shared.mark_index_failed("the chunk index is damaged", *kind, message);
+            self.shared.fail_disk_for_index_error("the chunk index is damaged", *kind, message);
         }
     }
 

@@ -330,7 +330,7 @@ async fn a_full_disk_rejects_only_puts() {
     let (new, more) = chunk(1000, 2);
     store.put(old, data.clone()).await.unwrap();
     disk.set_free_bytes((1 << 20) + 100);
-    maintenance::refresh_disk_status(&store.shared);
+    maintenance::refresh_space_or_fail_disk(&store.shared);
     assert!(matches!(store.put(new, more.clone()).await, Err(DiskError::Full)));
     assert_eq!(read(&store, old, 1000).await.unwrap(), data.concat());
     // A put of an existing chunk needs no space.
@@ -339,14 +339,14 @@ async fn a_full_disk_rejects_only_puts() {
     assert!(store.delete_if_marked_past_grace(old, 0).await.unwrap());
     maintenance::reclaim_space(&store.shared).unwrap();
     disk.set_free_bytes(2 << 20);
-    maintenance::refresh_disk_status(&store.shared);
+    maintenance::refresh_space_or_fail_disk(&store.shared);
     store.put(new, more).await.unwrap();
     // The file system may report being full before the store's count does.
     disk.set_faults(SimDiskFaults { write: Some(io::ErrorKind::StorageFull), ..SimDiskFaults::default() });
     assert!(matches!(store.put(old, vec![]).await, Err(DiskError::Full)));
     assert!(!store.has_failed());
     disk.set_faults(SimDiskFaults::default());
-    maintenance::refresh_disk_status(&store.shared);
+    maintenance::refresh_space_or_fail_disk(&store.shared);
     let (id, data) = chunk(3000, 3);
     store.put(id, data).await.unwrap();
 }
@@ -379,7 +379,7 @@ async fn a_directory_that_is_moved_away_fails_the_disk() {
     store.put(id, data.clone()).await.unwrap();
     let chunks = fixture.dir.path().join("chunks");
     cairn_storage_base::durable::rename(&chunks, &fixture.dir.path().join("away")).unwrap();
-    maintenance::refresh_disk_status(&store.shared);
+    maintenance::refresh_space_or_fail_disk(&store.shared);
     assert!(store.has_failed());
     assert!(matches!(store.touch(vec![id]).await, Err(DiskError::Unavailable(_))));
     assert_eq!(read(&store, id, 1000).await.unwrap(), data.concat());

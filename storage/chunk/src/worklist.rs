@@ -39,7 +39,7 @@ impl ChunkStore {
 
     /// Calls [`LostSegments::finish_scan`](crate::LostSegments::finish_scan), and saves the new lengths of the truncated
     /// segments that it forgets, so that a restart does not report them again. Blocking.
-    pub fn finish_loss_scan(&self, loss_count: u64, needed: &BTreeSet<u64>) -> Result<(), DiskError> {
+    pub fn forget_resolved_lost_segments(&self, loss_count: u64, needed: &BTreeSet<u64>) -> Result<(), DiskError> {
         let lost = &self.shared.segments.lost;
         let mut resolved: BTreeSet<u64> = lost.list(usize::MAX).into_iter().collect();
         // Read first: a segment that is truncated again from here on must keep its saved length.
@@ -75,7 +75,9 @@ impl ChunkStore {
         finished: Vec<WorklistItem>,
         added: Vec<(Worklist, ChunkId)>,
     ) -> Result<(), DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::UpdateWorklists { finished, added, responder }).await.map(drop)
+        self.send_to_committer_and_wait(|responder| CommitOp::UpdateWorklists { finished, added, responder })
+            .await
+            .map(drop)
     }
 
     /// Lists up to `limit` pieces whose ids lie in `span`, in id order. Blocking.
@@ -90,7 +92,7 @@ impl ChunkStore {
     /// Durably deletes each piece whose last touch is still at the given time, and returns for each whether it did. A
     /// concurrent touch or put either comes first and keeps the piece, or comes later and does not find it.
     pub async fn delete_untouched(&self, pieces: Vec<(ChunkId, UnixMillis)>) -> Result<Vec<bool>, DiskError> {
-        self.commit_op_and_wait(|responder| CommitOp::DeleteUntouched { pieces, responder }).await
+        self.send_to_committer_and_wait(|responder| CommitOp::DeleteUntouched { pieces, responder }).await
     }
 
     /// Returns the value that a background task saved under `name`. Blocking.

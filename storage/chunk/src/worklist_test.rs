@@ -152,7 +152,7 @@ async fn a_segment_truncated_while_stopped_is_reported_until_a_scan_needs_nothin
         for needed in [BTreeSet::from([1]), BTreeSet::new()] {
             let store = open(dir.path());
             assert_eq!((store.lost_segments().needs_scan(), store.lost_segments().list(9)), (true, vec![1]));
-            store.finish_loss_scan(store.lost_segments().loss_count(), &needed).unwrap();
+            store.forget_resolved_lost_segments(store.lost_segments().loss_count(), &needed).unwrap();
             kill(store).await;
         }
         assert!(!open(dir.path()).lost_segments().needs_scan());

@@ -94,11 +94,13 @@ impl SegmentWriter {
                 Ok(WriterJob::Put(job)) if job.is_background => waiting.push(0, job),
                 Ok(WriterJob::Put(job)) => waiting.push(job.data.iter().map(Bytes::len).sum(), job),
                 Ok(WriterJob::Stop) | Err(TryRecvError::Disconnected) => break,
-                Err(TryRecvError::Empty) => waiting.pop().into_iter().for_each(|job| self.put(job)),
+                Err(TryRecvError::Empty) => {
+                    waiting.pop().into_iter().for_each(|job| self.append_unless_already_indexed(job))
+                }
             }
         }
         while let Some(job) = waiting.pop() {
-            self.put(job);
+            self.append_unless_already_indexed(job);
         }
         self.close_segment();
     }
@@ -112,7 +114,7 @@ impl SegmentWriter {
         }
     }
 
-    fn put(&mut self, job: PutJob) {
+    fn append_unless_already_indexed(&mut self, job: PutJob) {
         // Jobs that append nothing count too, so that they cannot delay the group indefinitely.
         let bytes = job.data.iter().map(Bytes::len).sum::<usize>() + SEGMENT_PAGE_LEN as usize;
         let bytes = if job.is_background { bytes / BACKGROUND_DISCOUNT } else { bytes };
@@ -169,18 +171,16 @@ impl SegmentWriter {
         let shared = self.shared.clone();
         // A record larger than the segment size gets a segment of its own.
         let max_segment_len = shared.max_segment_len().max(FIRST_RECORD_OFFSET + size);
-        if self
-            .active
-            .as_ref()
-            .is_some_and(|active| active.offset + size > max_segment_len || !is_segment_intact(&shared, active.number))
-        {
+        if self.active.as_ref().is_some_and(|active| {
+            active.offset + size > max_segment_len || !probe_segment_still_appendable(&shared, active.number)
+        }) {
             self.close_segment();
         }
         let active = match &mut self.active {
             Some(active) => active,
             none => none.insert(
-                create_segment(&shared, &mut self.next_segment)
-                    .map_err(|e| handle_write_error(&shared, "failed to create a segment", &e))?,
+                create_and_activate_segment(&shared, &mut self.next_segment)
+                    .map_err(|e| classify_write_error_or_fail_disk(&shared, "failed to create a segment", &e))?,
             ),
         };
         let now = shared.now_ms();
@@ -210,7 +210,7 @@ impl SegmentWriter {
             if active.file.punch(location.offset, size).is_ok() {
                 let _ = maintenance::sync_segment_or_fail_disk(&shared, location.segment);
             }
-            return Err(handle_write_error(&shared, "failed to write to a segment", &error));
+            return Err(classify_write_error_or_fail_disk(&shared, "failed to write to a segment", &error));
         }
         shared.segments.set_written_len(active.number, active.offset);
         let entry = ChunkIndexEntry {
@@ -228,7 +228,7 @@ impl SegmentWriter {
     fn close_segment(&mut self) {
         self.send_group_to_committer();
         let Some(active) = self.active.take() else { return };
-        let is_intact = is_segment_intact(&self.shared, active.number);
+        let is_intact = probe_segment_still_appendable(&self.shared, active.number);
         // The cached handle holds resources that only writing needs.
         self.shared.segments.close_file(active.number);
         if !is_intact {
@@ -247,13 +247,13 @@ impl SegmentWriter {
 
 /// Whether the active segment's file can take more records. A record appended to a deleted file would be acknowledged
 /// and then lost.
-fn is_segment_intact(shared: &ChunkStoreState, number: u64) -> bool {
-    maintenance::check_segment_file(shared, number);
+fn probe_segment_still_appendable(shared: &ChunkStoreState, number: u64) -> bool {
+    maintenance::detect_and_record_segment_loss(shared, number);
     !shared.segments.is_retired(number)
 }
 
 /// Creates a segment, and makes its header and directory entry durable before use. Never reuses a number.
-fn create_segment(shared: &ChunkStoreState, next: &mut u64) -> io::Result<ActiveSegment> {
+fn create_and_activate_segment(shared: &ChunkStoreState, next: &mut u64) -> io::Result<ActiveSegment> {
     let number = *next;
     *next += 1;
     let dir = shared.segments.dir();
@@ -278,7 +278,7 @@ fn create_segment(shared: &ChunkStoreState, next: &mut u64) -> io::Result<Active
 
 /// Handles a write error. A full file system returns `Full`, and a lack of descriptors `Busy`; any other error marks
 /// the disk as failed.
-fn handle_write_error(shared: &ChunkStoreState, context: &str, error: &io::Error) -> DiskError {
+fn classify_write_error_or_fail_disk(shared: &ChunkStoreState, context: &str, error: &io::Error) -> DiskError {
     if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         shared.free_space.mark_exhausted();
         return DiskError::Full;

@@ -72,7 +72,7 @@ pub(crate) fn restore_data_shard(
     lost_index: usize,
     len: usize,
 ) -> Result<Vec<u8>, Error> {
-    let weights = compute_decode_weights(LossPattern {
+    let weights = cached_decode_weights(LossPattern {
         scheme,
         sources: sources.iter().map(|(index, _)| *index).collect(),
         lost_index,
@@ -107,7 +107,7 @@ fn xor_into(sum: &mut [u8], term: &[u8]) {
 
 /// Finds the weights that restore the lost shard of `pattern` by decoding one column, in which source `n` has a one in
 /// element `n` and zeros elsewhere.
-fn compute_decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
+fn cached_decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
     if let Some(weights) = WEIGHT_CACHE.lock().get(&pattern) {
         return Ok(weights.clone());
     }

@@ -62,7 +62,7 @@ impl LocatedPieces {
 }
 
 /// Returns the pieces of each of `chunks`, with one batch of lookups for each disk.
-pub async fn locate_pieces(
+pub async fn query_disks_for_pieces(
     client: &Client,
     map: &ClusterMap,
     chunks: &[ChunkId],
@@ -91,7 +91,7 @@ pub async fn locate_pieces(
     }
     lookups_by_disk.retain(|disk, _| map.disk(*disk).is_some_and(|entry| entry.state != DiskState::Removed));
     let mut responses = futures::stream::iter(lookups_by_disk)
-        .map(|(disk, pieces)| async move { (disk, look_up_on_disk(client, disk, &pieces).await, pieces) })
+        .map(|(disk, pieces)| async move { (disk, query_disk_for_piece_stats(client, disk, &pieces).await, pieces) })
         .buffered(CONCURRENT_DISKS);
     let mut located = vec![LocatedPieces::default(); chunks.len()];
     while let Some((disk, result, pieces)) = responses.next().await {
@@ -111,7 +111,7 @@ pub async fn locate_pieces(
     located
 }
 
-async fn look_up_on_disk(
+async fn query_disk_for_piece_stats(
     client: &Client,
     disk: DiskId,
     pieces: &[(usize, ChunkId)],
@@ -199,7 +199,7 @@ pub async fn read_and_decode_stripe(
             }
         }
     }
-    run_blocking(move || stripe::decode_chunk(chunk, scheme, &loaded)).await?.map_err(|_| DiskError::Corrupt)
+    run_blocking(move || stripe::decode_and_verify_chunk(chunk, scheme, &loaded)).await?.map_err(|_| DiskError::Corrupt)
 }
 
 /// Runs CPU-heavy work on the blocking pool.

@@ -109,7 +109,7 @@ fn first_k_shards(
 }
 
 /// Decodes a chunk from the first k of `shards`, which are whole shards with their distinct indexes, and checks its hash.
-pub fn decode_chunk(
+pub fn decode_and_verify_chunk(
     chunk: ChunkId,
     scheme: ErasureScheme,
     shards: &[(usize, Vec<Bytes>)],
@@ -136,7 +136,7 @@ pub fn decode_chunk(
 /// Restores a range of the payload of data shard `lost_index` from the same range of the first k `sources`, which are other
 /// shards with their distinct indexes, and verifies each block against `trailer`. The range must consist of whole
 /// blocks, though the payload's last block may be short.
-pub fn restore_blocks(
+pub fn restore_and_verify_blocks(
     scheme: ErasureScheme,
     trailer: &ShardTrailer,
     sources: &[(usize, Vec<Bytes>)],

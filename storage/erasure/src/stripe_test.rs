@@ -48,7 +48,10 @@ fn every_scheme_has_the_parity_of_the_library_and_survives_the_loss_of_its_first
             reed_solomon_simd::encode(scheme.data_shards(), scheme.parity_shards(), original).unwrap() == parity,
             "{scheme}"
         );
-        assert!(decode_chunk(id, scheme, &surviving_shards(&shards, 0)).unwrap().concat() == data.concat(), "{scheme}");
+        assert!(
+            decode_and_verify_chunk(id, scheme, &surviving_shards(&shards, 0)).unwrap().concat() == data.concat(),
+            "{scheme}"
+        );
     }
 }
 
@@ -56,7 +59,7 @@ fn every_scheme_has_the_parity_of_the_library_and_survives_the_loss_of_its_first
 fn data_shards_are_slices_of_the_input() {
     let (id, data) = sample_chunk(1 << 20, 1 << 20);
     let shards = encode_shards(id, scheme(4, 2), &data).unwrap();
-    let decoded = decode_chunk(id, scheme(4, 2), &surviving_shards(&shards, 0b11_0000)).unwrap();
+    let decoded = decode_and_verify_chunk(id, scheme(4, 2), &surviving_shards(&shards, 0b11_0000)).unwrap();
     for index in 0..4 {
         assert_eq!([shards[index][0].as_ptr(), decoded[index].as_ptr()], [data[0][index << 18..].as_ptr(); 2]);
     }
@@ -79,15 +82,18 @@ fn restored_blocks_are_verified() {
     };
     for (lost_index, range) in [(0, 0..block), (1, block..end), (3, 2 * block..end), (2, 0..end)] {
         let mut sources = sources(lost_index, &range);
-        let restored = restore_blocks(scheme, &trailer, &sources, lost_index, range.clone()).unwrap();
+        let restored = restore_and_verify_blocks(scheme, &trailer, &sources, lost_index, range.clone()).unwrap();
         assert!(restored == cut(&shards[lost_index], &range).concat());
         let mut damaged = sources[0].1.concat();
         *damaged.last_mut().unwrap() ^= 1;
         sources[0].1 = vec![damaged.into()];
-        assert_eq!(restore_blocks(scheme, &trailer, &sources, lost_index, range), Err(StripeError::Mismatch));
+        assert_eq!(
+            restore_and_verify_blocks(scheme, &trailer, &sources, lost_index, range),
+            Err(StripeError::Mismatch)
+        );
     }
     for (lost_index, range) in [(0, 1..block), (0, 0..100), (0, 0..3 * block), (0, 0..0), (5, 0..block)] {
-        assert!(restore_blocks(scheme, &trailer, &sources(lost_index, &range), lost_index, range).is_err());
+        assert!(restore_and_verify_blocks(scheme, &trailer, &sources(lost_index, &range), lost_index, range).is_err());
     }
 }
 
@@ -111,7 +117,7 @@ proptest! {
             prop_assert_eq!(parts::total_len(bytes), shard_len(scheme, len as u32) as usize);
         }
         for lost in 0..1u32 << scheme.width() {
-            match decode_chunk(id, scheme, &surviving_shards(&shards, lost)) {
+            match decode_and_verify_chunk(id, scheme, &surviving_shards(&shards, lost)) {
                 Ok(decoded) => prop_assert!(decoded.concat() == data.concat()),
                 Err(_) => prop_assert!(lost.count_ones() > m.into()),
             }
@@ -135,7 +141,7 @@ proptest! {
                 _ => bytes.iter_mut().skip(number % (len + 1)).take(1).for_each(|byte| *byte ^= 1),
             }
             shards[shard].1 = vec![bytes.into()];
-            prop_assert!(decode_chunk(id, scheme, &shards).ok().is_none_or(|decoded| decoded.concat() == data.concat()));
+            prop_assert!(decode_and_verify_chunk(id, scheme, &shards).ok().is_none_or(|decoded| decoded.concat() == data.concat()));
         }
     }
 }

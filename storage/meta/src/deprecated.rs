@@ -1,5 +1,6 @@
 //! The released names of renamed methods and constants. No other code in the workspace uses them.
 
+use std::borrow::Borrow;
 use std::sync::atomic::AtomicBool;
 
 use cairn_storage_api::meta::record::ChunkEntry;
@@ -9,9 +10,23 @@ use cairn_storage_base::types::GroupId;
 use crate::archive::{ChunkScanner, MetadataArchive};
 use crate::store::salvage::UnreadableKeyRange;
 use crate::synthetic::SyntheticLoad;
-use crate::{GroupStore, MetaError};
+use crate::{EntryResults, GroupStore, MetaError};
 
 impl GroupStore {
+    #[deprecated(note = "renamed to `apply_rejecting_damaged_commands`")]
+    pub fn apply_around_damage<B: Borrow<CommandBatch>>(
+        &self,
+        entries: &[(u64, B)],
+        marker: &[u8],
+    ) -> Result<Vec<EntryResults>, MetaError> {
+        self.apply_rejecting_damaged_commands(entries, marker)
+    }
+
+    #[deprecated(note = "renamed to `try_query_without_disk_io`")]
+    pub fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, MetaError> {
+        self.try_query_without_disk_io(query)
+    }
+
     #[deprecated(note = "renamed to `install_snapshot`")]
     pub fn install(
         &self,
@@ -31,9 +46,9 @@ impl GroupStore {
         self.query_cancellable(query, cancelled)
     }
 
-    #[deprecated(note = "renamed to `find_objects_in_ranges`")]
+    #[deprecated(note = "renamed to `urls_of_unreadable_inline_objects`")]
     pub fn objects_in(&self, unreadable: &[UnreadableKeyRange<'_>], limit: usize) -> Vec<String> {
-        self.find_objects_in_ranges(unreadable, limit)
+        self.urls_of_unreadable_inline_objects(unreadable, limit)
     }
 }
 
@@ -49,19 +64,19 @@ impl MetadataArchive {
 }
 
 impl SyntheticLoad {
-    #[deprecated(note = "renamed to `create_bucket_batch`")]
+    #[deprecated(note = "renamed to `bucket_creation_batch`")]
     pub fn first(&mut self) -> CommandBatch {
-        self.create_bucket_batch()
+        self.bucket_creation_batch()
     }
 
-    #[deprecated(note = "renamed to `inline_put_batch`")]
+    #[deprecated(note = "renamed to `next_inline_put_batch`")]
     pub fn batch(&mut self, count: usize, len: usize) -> CommandBatch {
-        self.inline_put_batch(count, len)
+        self.next_inline_put_batch(count, len)
     }
 
-    #[deprecated(note = "renamed to `chunked_put_batch`")]
+    #[deprecated(note = "renamed to `next_chunked_put_batch`")]
     pub fn batch_of_objects(&mut self, count: usize) -> CommandBatch {
-        self.chunked_put_batch(count)
+        self.next_chunked_put_batch(count)
     }
 }
 

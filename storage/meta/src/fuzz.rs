@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::{
     VersionRecord, Versioning,
 };
 use cairn_storage_base::types::{BucketId, ClusterMap, GroupId, ManifestId, UploadId, UserId, VersionId};
-use cairn_storage_testing::check_round_trip;
+use cairn_storage_testing::assert_round_trip_if_decodes;
 use cairn_storage_testing::samples::{self, BUCKET, DISK, MANIFEST, OWNER};
 
 use crate::schema::history::{HistoryMark, parse_row_index_entry, parse_row_key, parse_row_mark};
@@ -26,7 +26,7 @@ use crate::stored::{
 };
 
 fn check_value_round_trip<T: StoredValue + std::fmt::Debug>(bytes: &[u8]) -> bool {
-    check_round_trip(
+    assert_round_trip_if_decodes(
         bytes,
         |bytes| stored::decode::<T>(bytes, b"key").ok(),
         |value| stored::encode(value).unwrap_or_default(),
@@ -246,10 +246,10 @@ pub fn meta_key(data: &[u8]) -> bool {
         assert_eq!(keys.chunk_reference(&hash, manifest).bytes, raw);
     }
     if let Some((mark, key)) = parse_row_index_entry(&raw) {
-        assert_eq!(keys.row_index_entry(BUCKET, mark, key.as_bytes()).bytes[KEY_PREFIX_LEN + 10..], *tail(10));
+        assert_eq!(keys.row_index_key(BUCKET, mark, key.as_bytes()).bytes[KEY_PREFIX_LEN + 10..], *tail(10));
     }
     if let Some(bucket) = parse_bucket_id(&raw) {
-        assert_eq!(keys.bucket_to_purge(bucket).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
+        assert_eq!(keys.bucket_to_purge_key(bucket).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
     if let Some(page_position) = parse_page_position(&raw) {
         let id = tail(0).first_chunk().copied().expect("the id comes before the place");
@@ -260,7 +260,7 @@ pub fn meta_key(data: &[u8]) -> bool {
     }
     if let Some(name) = parse_trailing_name(&raw, 16) {
         let id = tail(1).first_chunk().copied().expect("the owner comes before the name");
-        assert_eq!(keys.directory_by_owner(UserId(id), name).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
+        assert_eq!(keys.directory_by_owner_key(UserId(id), name).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
     // A parsed upload key re-encodes to a prefix of the raw key.
     if let Some(key) = parse_upload_key(&raw) {
@@ -289,7 +289,11 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
 
 /// Fuzzes the decoding of a snapshot frame.
 pub fn snapshot_frame(data: &[u8]) -> bool {
-    check_round_trip(data, |bytes| SnapshotFrame::decode(bytes).ok(), |frame| frame.encode().unwrap_or_default())
+    assert_round_trip_if_decodes(
+        data,
+        |bytes| SnapshotFrame::decode(bytes).ok(),
+        |frame| frame.encode().unwrap_or_default(),
+    )
 }
 
 cairn_storage_testing::fuzz_tests! {

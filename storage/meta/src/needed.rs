@@ -22,7 +22,7 @@ pub(crate) fn query_needed_chunks(view: &StateView<'_>, hashes: &[[u8; 32]]) -> 
     if hashes.len() > MAX_HASHES {
         return Ok(QueryResponse::Invalid);
     }
-    Ok(QueryResponse::Referenced(find_needed_chunks(view, hashes)?.is_needed))
+    Ok(QueryResponse::Referenced(flag_chunks_still_needed(view, hashes)?.is_needed))
 }
 
 pub(crate) struct ChunkNeeds {
@@ -32,7 +32,7 @@ pub(crate) struct ChunkNeeds {
     pub is_partial: bool,
 }
 
-pub(crate) fn find_needed_chunks(view: &StateView<'_>, hashes: &[[u8; 32]]) -> Result<ChunkNeeds, MetaError> {
+pub(crate) fn flag_chunks_still_needed(view: &StateView<'_>, hashes: &[[u8; 32]]) -> Result<ChunkNeeds, MetaError> {
     // The holder count of each referring manifest that has any holders.
     let mut holders: HashMap<ManifestId, u64> = HashMap::new();
     let mut referrers = Vec::with_capacity(hashes.len());

@@ -72,7 +72,7 @@ impl<S: SeekFirst> KeyVersions<'_, S> {
         Ok(self.newest_noncurrent_up_to(u128::MAX)?.map(|record| (self.version_key(record.version), record)))
     }
 
-    pub(crate) fn find_position(&self, arriving: &Lineage) -> Result<VersionPosition, MetaError> {
+    pub(crate) fn find_existing_or_insert_position(&self, arriving: &Lineage) -> Result<VersionPosition, MetaError> {
         let mut next = self.load_newest()?.map(|(_, record)| record);
         let mut above = None;
         let mut position = None;

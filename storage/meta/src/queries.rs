@@ -55,7 +55,7 @@ pub(crate) fn evaluate_query(view: &StateView<'_>, group: GroupId, query: &Query
             evaluate_root_query(view, query)
         }
         _ if is_root_group => Ok(QueryResponse::Invalid),
-        _ => evaluate_bucket_query(view, query),
+        _ => evaluate_non_root_query(view, query),
     }
 }
 
@@ -85,7 +85,7 @@ fn evaluate_root_query(view: &StateView<'_>, query: &Query) -> Result<QueryRespo
     Ok(match query {
         Query::Map => QueryResponse::Map(view.load(&view.keys.cluster_map())?.map(Box::new)),
         Query::Pressure => QueryResponse::Pressure(view.load(&view.keys.space_pressure_key())?.unwrap_or_default()),
-        Query::UserByAccessKey { access_key } => match view.load(&view.keys.user_by_access_key(access_key))? {
+        Query::UserByAccessKey { access_key } => match view.load(&view.keys.user_by_access_key_db_key(access_key))? {
             Some(id) => QueryResponse::User(Some(Box::new(view.load_required(&view.keys.user(id))?))),
             None => QueryResponse::User(None),
         },
@@ -100,14 +100,14 @@ fn evaluate_root_query(view: &StateView<'_>, query: &Query) -> Result<QueryRespo
             if epoch == *known {
                 return Ok(QueryResponse::UserTable { epoch, table: None });
             }
-            match load_user_table(view, MAX_USER_TABLE_LEN)? {
+            match load_user_table_if_fits(view, MAX_USER_TABLE_LEN)? {
                 Some(table) => QueryResponse::UserTable { epoch, table: Some(Box::new(table)) },
                 None => QueryResponse::TooLarge,
             }
         }
         Query::Directory { name } => QueryResponse::Directory(view.load(&view.keys.directory_entry(name))?),
         Query::DirectoryList { owner, prefix, after, limit } => {
-            list_bucket_directory(view, *owner, prefix, after.as_deref(), clamp_limit(*limit))?
+            list_active_buckets(view, *owner, prefix, after.as_deref(), clamp_limit(*limit))?
         }
         Query::DirectoryUnfinished => {
             let mut entries = Vec::new();
@@ -130,7 +130,7 @@ fn list_users(view: &StateView<'_>) -> Result<Vec<UserRecord>, MetaError> {
 
 /// Returns the user table, or `None` if it exceeds `max_len` bytes. Counts the bytes that are sent: all records, plus
 /// the user id that accompanies each rights record.
-fn load_user_table(view: &StateView<'_>, max_len: usize) -> Result<Option<UserTable>, MetaError> {
+fn load_user_table_if_fits(view: &StateView<'_>, max_len: usize) -> Result<Option<UserTable>, MetaError> {
     let mut table = UserTable::default();
     let keys = view.keys;
     let mut budget = max_len;
@@ -188,7 +188,7 @@ fn scan_within_budget<T: StoredValue>(
 }
 
 /// Lists active buckets by name: from the owner index if `owner` is given, otherwise from the directory itself.
-fn list_bucket_directory(
+fn list_active_buckets(
     view: &StateView<'_>,
     owner: Option<UserId>,
     prefix: &str,
@@ -196,9 +196,11 @@ fn list_bucket_directory(
     limit: usize,
 ) -> Result<QueryResponse, MetaError> {
     let (range, from, skip) = match owner {
-        Some(owner) => {
-            (view.keys.owner_directory(owner, prefix), after.map(|name| view.keys.directory_by_owner(owner, name)), 16)
-        }
+        Some(owner) => (
+            view.keys.owner_directory(owner, prefix),
+            after.map(|name| view.keys.directory_by_owner_key(owner, name)),
+            16,
+        ),
         None => (view.keys.directory_with_prefix(prefix), after.map(|name| view.keys.directory_entry(name)), 0),
     };
     let range = range.starting_at(from.map_or_else(Vec::new, |key| [&key.bytes, &[0][..]].concat()));
@@ -222,7 +224,7 @@ fn list_bucket_directory(
     Ok(QueryResponse::DirectoryList { entries, more: false })
 }
 
-fn evaluate_bucket_query(view: &StateView<'_>, query: &Query) -> Result<QueryResponse, MetaError> {
+fn evaluate_non_root_query(view: &StateView<'_>, query: &Query) -> Result<QueryResponse, MetaError> {
     match query {
         Query::Bucket { bucket } => Ok(QueryResponse::Bucket(view.load_live_bucket(*bucket)?)),
         Query::SpaceUsage => Ok(QueryResponse::SpaceUsage(Box::new(crate::usage::measure_space_usage(view)?))),
@@ -278,7 +280,7 @@ fn evaluate_bucket_query(view: &StateView<'_>, query: &Query) -> Result<QueryRes
         Query::Bookmark { bucket } => Ok(QueryResponse::Bookmark(view.load(&view.keys.lifecycle_bookmark(*bucket))?)),
         Query::OfUser { user } => Ok(QueryResponse::OfUser {
             share: view.load(&view.keys.quota_share(*user))?.map(Box::new),
-            open_uploads: view.load(&view.keys.user_upload_count(*user))?.map_or(0, |UploadCount(count)| count),
+            open_uploads: view.load(&view.keys.user_upload_count_key(*user))?.map_or(0, |UploadCount(count)| count),
         }),
         Query::Usage { bucket } => Ok(QueryResponse::Usage(view.load(&view.keys.bucket_usage(*bucket))?)),
         Query::Upload { bucket, key, upload } => {
@@ -434,7 +436,7 @@ fn check_referenced(view: &StateView<'_>, hashes: &[[u8; 32]]) -> Result<Option<
 }
 
 fn query_awaited_chunks(view: &StateView<'_>, hashes: &[[u8; 32]]) -> Result<QueryResponse, MetaError> {
-    if view.get(&view.keys.awaited_tracking_flag())?.is_none() {
+    if view.get(&view.keys.awaited_tracking_flag_key())?.is_none() {
         return Ok(QueryResponse::AwaitedChunks(None));
     }
     let mut awaited = Vec::new();

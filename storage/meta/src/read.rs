@@ -97,7 +97,7 @@ pub(crate) fn list_annotations(
         let name_offset = view.keys.annotation(set.id, "").bytes.len();
         let next = view.keys.annotation(set.id, &format!("{after}\0")).bytes;
         more =
-            view.scan(&view.keys.annotations_with_prefix(set.id, prefix).starting_at(next), limit, |key, value| {
+            view.scan(&view.keys.annotation_prefix_range(set.id, prefix).starting_at(next), limit, |key, value| {
                 let record = stored::decode(value, key)?;
                 let bytes = locate_bytes(view, &record, requested, MAX_RESULT_ENTRIES)?;
                 entries.push((
@@ -116,7 +116,7 @@ fn load_non_marker_version(
     object: ObjectRef<'_>,
     selector: VersionSelector,
 ) -> Result<Option<VersionRecord>, MetaError> {
-    let Some(db_key) = versions::find_version_key(view, &view.keys, object, selector)? else { return Ok(None) };
+    let Some(db_key) = versions::candidate_version_db_key(view, &view.keys, object, selector)? else { return Ok(None) };
     let record: Option<VersionRecord> = view.load(&db_key)?;
     Ok(record.filter(|record| !record.is_delete_marker()))
 }

@@ -53,7 +53,7 @@ pub(crate) fn evaluate_replication_query(
             let settings = view.settings_epoch(*bucket)?;
             let mut entries = Vec::new();
             let versions = KeyVersions { reader: view, keys: &view.keys, bucket: *bucket, key };
-            if let VersionPosition::Present(record) = versions.find_position(lineage)? {
+            if let VersionPosition::Present(record) = versions.find_existing_or_insert_position(lineage)? {
                 let is_latest = versions.load_newest()?.is_some_and(|(_, newest)| newest.version == record.version);
                 entries.push(VersionEntry::Version { key: key.clone(), record, is_latest });
             }

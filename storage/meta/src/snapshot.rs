@@ -195,7 +195,7 @@ impl GroupStore {
         );
         self.add_generation_deletes(&mut batch, 1, Some(new_generation))?;
         let mut generation = self.generation.write();
-        self.write_bucket_changes(batch, &sync_write_options())?;
+        self.write_batch_and_reset_epoch_cache(batch, &sync_write_options())?;
         *generation = new_generation;
         drop(generation);
         *live = InMemoryState::load(&self.db, keys, true)?;

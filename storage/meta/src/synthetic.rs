@@ -20,14 +20,14 @@ impl SyntheticLoad {
     }
 
     /// Returns the log entry that creates the bucket. It must be applied before all others.
-    pub fn create_bucket_batch(&mut self) -> CommandBatch {
+    pub fn bucket_creation_batch(&mut self) -> CommandBatch {
         let bucket = BucketRecord::new(self.bucket, format!("load-{}", self.bucket), UserId([1; 16]));
         let envelopes = vec![self.next_envelope(Command::CreateBucket { bucket })];
         CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
     /// Returns an entry of `count` puts of `len` bytes each, at most 16 KiB. Every tenth overwrites an earlier key.
-    pub fn inline_put_batch(&mut self, count: usize, len: usize) -> CommandBatch {
+    pub fn next_inline_put_batch(&mut self, count: usize, len: usize) -> CommandBatch {
         self.time_ms += 1;
         let envelopes = (0..count).map(|_| self.next_inline_put_envelope(len.min(MAX_INLINE_LEN))).collect();
         CommandBatch { stamped_ms: self.time_ms, envelopes }
@@ -52,7 +52,7 @@ impl SyntheticLoad {
 
     /// Returns a log entry of `count` puts of objects of 64 MiB in eight chunks, under ten prefixes; see
     /// [`SyntheticLoad::object_key`].
-    pub fn chunked_put_batch(&mut self, count: usize) -> CommandBatch {
+    pub fn next_chunked_put_batch(&mut self, count: usize) -> CommandBatch {
         self.time_ms += 1;
         let envelopes = (0..count).map(|_| self.next_chunked_put_envelope()).collect();
         CommandBatch { stamped_ms: self.time_ms, envelopes }

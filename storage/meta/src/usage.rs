@@ -43,21 +43,21 @@ pub(crate) fn measure_space_usage(view: &StateView<'_>) -> Result<SpaceUsage, Me
         usage.uploads = sum_sizes(view, &keys.all_parts(), |key, value| Ok(decode::<PartRecord>(value, key)?.size))?;
     }
     if statistics.garbage_manifests > 0 {
-        usage.garbage = measure_garbage(view, &keys.garbage_between(garbage_from_ms, UnixMillis::MAX))?;
+        usage.garbage = measure_freeable_garbage_bytes(view, &keys.garbage_between(garbage_from_ms, UnixMillis::MAX))?;
     }
     Ok(usage)
 }
 
 /// Returns the bytes that collecting the manifests in `queue` frees. A copy shares the chunks of its source, so each
 /// chunk counts once, and only if no object or upload needs it.
-fn measure_garbage(view: &StateView<'_>, queue: &KeyRange) -> Result<MeasuredBytes, MetaError> {
+fn measure_freeable_garbage_bytes(view: &StateView<'_>, queue: &KeyRange) -> Result<MeasuredBytes, MetaError> {
     let mut contents = GarbageContents::default();
     let has_more = view.scan(queue, MAX_RECORDS_PER_KIND, |key, _| {
         let (_, id) = parse_time_and_id(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
         contents.add_manifest(view, ManifestId(id))
     })?;
     let hashes: Vec<[u8; 32]> = contents.chunk_lens.keys().copied().collect();
-    let ChunkNeeds { is_needed, is_partial } = needed::find_needed_chunks(view, &hashes)?;
+    let ChunkNeeds { is_needed, is_partial } = needed::flag_chunks_still_needed(view, &hashes)?;
     let freed = contents.chunk_lens.values().zip(is_needed).filter(|(_, is_needed)| !is_needed);
     let bytes = freed.map(|(len, _)| u64::from(*len)).fold(contents.inline_bytes, u64::saturating_add);
     Ok(MeasuredBytes { bytes, is_partial: is_partial || has_more || contents.is_partial })
@@ -75,13 +75,13 @@ struct GarbageContents {
 
 impl GarbageContents {
     fn add_manifest(&mut self, view: &StateView<'_>, id: ManifestId) -> Result<(), MetaError> {
-        if !self.may_read_more() {
+        if !self.check_budget_or_mark_partial() {
             return Ok(());
         }
         let ManifestHeader { kind, .. } = view.load_required(&view.keys.manifest_header_key(id))?;
         let has_more = view.scan(&view.keys.manifest_pages(id), MAX_GARBAGE_ENTRIES, |key, value| {
             match kind {
-                _ if !self.may_read_more() => {}
+                _ if !self.check_budget_or_mark_partial() => {}
                 ManifestKind::Chunks => {
                     let ChunkPage(chunks) = decode(value, key)?;
                     self.entries += chunks.len();
@@ -104,7 +104,7 @@ impl GarbageContents {
     }
 
     /// Whether more may be read. If not, records that something is left out.
-    fn may_read_more(&mut self) -> bool {
+    fn check_budget_or_mark_partial(&mut self) -> bool {
         self.is_partial |= self.entries >= MAX_GARBAGE_ENTRIES;
         !self.is_partial
     }

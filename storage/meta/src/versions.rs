@@ -16,7 +16,7 @@ use crate::view::{CancellableIter, StateView};
 
 /// Returns the database key under which the selected version is stored if it exists, or `None` if the version certainly
 /// does not exist.
-pub(crate) fn find_version_key(
+pub(crate) fn candidate_version_db_key(
     reader: &impl StateReader,
     keys: &KeyBuilder,
     ObjectRef { bucket, key }: ObjectRef<'_>,
@@ -56,7 +56,7 @@ pub(crate) fn find_delete_marker(
             iter.status()?;
             newest
         }
-        _ => match find_version_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
+        _ => match candidate_version_db_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
             Some(db_key) => view.load(&db_key)?,
             None => None,
         },
@@ -205,7 +205,7 @@ fn find_resume_point(
     let version = match selector {
         VersionSelector::Id(version) | VersionSelector::Noncurrent(version) => Some(version),
         VersionSelector::Current | VersionSelector::Null => {
-            match find_version_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
+            match candidate_version_db_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
                 Some(db_key) => view.load::<VersionHead>(&db_key)?.map(|head| head.version),
                 None => None,
             }

@@ -34,7 +34,9 @@ use crate::wire::beat::{DeltaHeartbeat, HeartbeatDiskCounters, NodeSummary};
 use crate::wire::map_delta::MapFreshness;
 use crate::wire::quic::ResetOnDrop;
 use crate::wire::tls::{ClusterCa, ClusterTlsConfig};
-use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, RpcSigner, StaleContextError};
+use crate::wire::{
+    DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, RpcSigner, RpcVerifier, StaleContextError,
+};
 
 impl AddressClaim {
     #[deprecated(note = "renamed to `from_view`")]
@@ -56,9 +58,9 @@ impl ClusterCredentials {
         self.uses_operator_certificates()
     }
 
-    #[deprecated(note = "renamed to `tls_config_at`")]
+    #[deprecated(note = "renamed to `tls_config_renewing_if_due`")]
     pub fn tls(&self, now: UnixMillis) -> Arc<ClusterTlsConfig> {
-        self.tls_config_at(now)
+        self.tls_config_renewing_if_due(now)
     }
 }
 
@@ -121,9 +123,9 @@ impl HeartbeatDiskCounters {
 }
 
 impl LockedDirectory {
-    #[deprecated(note = "renamed to `forget_earlier_incarnations`")]
+    #[deprecated(note = "renamed to `save_only_current_incarnation`")]
     pub fn begin_anew(&mut self) -> std::io::Result<()> {
-        self.forget_earlier_incarnations()
+        self.save_only_current_incarnation()
     }
 }
 
@@ -140,9 +142,9 @@ impl NodeSummary {
 }
 
 impl PeerTable {
-    #[deprecated(note = "renamed to `register_local_disk`")]
+    #[deprecated(note = "renamed to `register_local_disk_up_or_stale`")]
     pub fn introduce(&mut self, location: DiskLocation, incarnations: &[Incarnation], opened_position: u64) {
-        self.register_local_disk(location, incarnations, opened_position);
+        self.register_local_disk_up_or_stale(location, incarnations, opened_position);
     }
 
     #[deprecated(note = "renamed to `stale_copy_reason`")]
@@ -155,9 +157,9 @@ impl PeerTable {
         self.check_sender_incarnation(disk, life)
     }
 
-    #[deprecated(note = "renamed to `check_target_incarnation`")]
+    #[deprecated(note = "renamed to `check_incarnation_or_mark_stale`")]
     pub fn admit_to(&mut self, disk: DiskId, remembered: Incarnation) -> Result<(), StaleContextError> {
-        self.check_target_incarnation(disk, remembered)
+        self.check_incarnation_or_mark_stale(disk, remembered)
     }
 
     #[deprecated(note = "renamed to `record_refused_node`")]
@@ -170,9 +172,9 @@ impl PeerTable {
         self.refused_nodes()
     }
 
-    #[deprecated(note = "renamed to `other_process_of_node`")]
+    #[deprecated(note = "renamed to `other_live_process_of_node`")]
     pub fn other_process(&self, node: &NodeEntry, session: u64) -> Option<(String, u64)> {
-        self.other_process_of_node(node, session)
+        self.other_live_process_of_node(node, session)
     }
 
     #[deprecated(note = "renamed to `record_process_exit`")]
@@ -180,14 +182,14 @@ impl PeerTable {
         self.record_process_exit(node, session);
     }
 
-    #[deprecated(note = "renamed to `process_heartbeat`")]
+    #[deprecated(note = "renamed to `update_peer_from_heartbeat`")]
     pub fn hear(&mut self, heartbeat: &FullHeartbeat, is_response: bool) -> Result<(), HeartbeatConflict> {
-        self.process_heartbeat(heartbeat, is_response)
+        self.update_peer_from_heartbeat(heartbeat, is_response)
     }
 
-    #[deprecated(note = "renamed to `record_local_disk_up`")]
+    #[deprecated(note = "renamed to `record_local_location_and_mark_up`")]
     pub fn place_own(&mut self, location: DiskLocation) {
-        self.record_local_disk_up(location);
+        self.record_local_location_and_mark_up(location);
     }
 
     #[deprecated(note = "renamed to `record_local_sync_position`")]
@@ -240,9 +242,9 @@ impl PeerTable {
         self.time_since_last_up(disk)
     }
 
-    #[deprecated(note = "renamed to `stopped_replica_is_broken`")]
+    #[deprecated(note = "renamed to `broken_flag_if_replica_stopped`")]
     pub fn ended(&self, group: GroupId, replica: ReplicaId) -> Option<bool> {
-        self.stopped_replica_is_broken(group, replica)
+        self.broken_flag_if_replica_stopped(group, replica)
     }
 
     #[deprecated(note = "renamed to `reported_leader`")]
@@ -255,7 +257,7 @@ impl PeerTable {
         self.heartbeat_states()
     }
 
-    #[deprecated(note = "renamed to `begin_heartbeat_round`")]
+    #[deprecated(note = "renamed to `update_relay_role_and_pick_targets`")]
     pub fn begin_round(
         &mut self,
         map: &ClusterMap,
@@ -263,7 +265,7 @@ impl PeerTable {
         join_addresses: &[String],
         rng: &mut impl Rng,
     ) -> Option<Vec<HeartbeatTarget>> {
-        self.begin_heartbeat_round(map, level, join_addresses, rng)
+        self.update_relay_role_and_pick_targets(map, level, join_addresses, rng)
     }
 
     #[deprecated(note = "renamed to `record_call_failure`")]
@@ -302,14 +304,14 @@ impl RecoveryRecord {
         Self::remove_files(directories);
     }
 
-    #[deprecated(note = "renamed to `apply_to_map`")]
+    #[deprecated(note = "renamed to `build_recovered_map`")]
     pub fn apply(&self, root_map: &ClusterMap, newest_map: &ClusterMap) -> ClusterMap {
-        self.apply_to_map(root_map, newest_map)
+        self.build_recovered_map(root_map, newest_map)
     }
 
-    #[deprecated(note = "renamed to `remove_lost_disks`")]
+    #[deprecated(note = "renamed to `remove_lost_disks_and_empty_nodes`")]
     pub fn leave_out(&self, map: &mut ClusterMap) {
-        self.remove_lost_disks(map);
+        self.remove_lost_disks_and_empty_nodes(map);
     }
 }
 
@@ -400,24 +402,24 @@ impl RpcClient {
         self.set_disk_location(location, is_remote);
     }
 
-    #[deprecated(note = "renamed to `fetch_newer_map`")]
+    #[deprecated(note = "renamed to `fetch_newer_map_or_keep_known`")]
     pub async fn newer_map(
         &self,
         address: &str,
         known_map: &Arc<ClusterMap>,
         freshness: MapFreshness,
     ) -> Result<Arc<ClusterMap>, RpcError> {
-        self.fetch_newer_map(address, known_map, freshness).await
+        self.fetch_newer_map_or_keep_known(address, known_map, freshness).await
     }
 
-    #[deprecated(note = "renamed to `fetch_level_report`")]
+    #[deprecated(note = "renamed to `raise_or_fetch_levels`")]
     pub async fn level_report(
         &self,
         map: &ClusterMap,
         node: NodeId,
         raise_to: Option<UpgradeLevels>,
     ) -> Result<Option<LevelReport>, ServiceError> {
-        self.fetch_level_report(map, node, raise_to).await
+        self.raise_or_fetch_levels(map, node, raise_to).await
     }
 
     #[deprecated(note = "renamed to `last_batch_leader`")]
@@ -557,5 +559,18 @@ impl RpcSigner {
         now: UnixMillis,
     ) {
         self.add_signature_headers(headers, method, target, body, context, now);
+    }
+}
+
+impl RpcVerifier {
+    #[deprecated(note = "renamed to `verify_headers_and_reject_replay`")]
+    pub fn verify(
+        &self,
+        headers: &HeaderMap,
+        method: &Method,
+        target: &str,
+        now: UnixMillis,
+    ) -> Result<SignedClaims, RpcAuthError> {
+        self.verify_headers_and_reject_replay(headers, method, target, now)
     }
 }

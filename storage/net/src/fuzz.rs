@@ -18,7 +18,7 @@ use cairn_storage_base::types::{
     ChunkId, ClusterMap, Epoch, ErasureScheme, GenerationStamp, GroupId, Incarnation, Leaver, NodeId, PlacementRow,
     PlacementTable, ReplicaId, ShardTable, Slot,
 };
-use cairn_storage_testing::check_round_trip;
+use cairn_storage_testing::assert_round_trip_if_decodes;
 use cairn_storage_testing::inputs::apply_edit_script;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
 use cairn_storage_testing::{level4, level5, level6};
@@ -43,7 +43,7 @@ macro_rules! kinds {
         pub fn wire_message(data: &[u8]) -> bool {
             let Some((kind, bytes)) = data.split_first() else { return false };
             match kind {
-                $($number => check_round_trip::<$type>(bytes, |bytes| decode(bytes).ok(), |value| encode(value).unwrap_or_default()),)*
+                $($number => assert_round_trip_if_decodes::<$type>(bytes, |bytes| decode(bytes).ok(), |value| encode(value).unwrap_or_default()),)*
                 _ => false,
             }
         }
@@ -332,7 +332,8 @@ pub fn wire_proof(data: &[u8]) -> bool {
     let mut headers = HeaderMap::new();
     RpcSigner::new(&secret, [7; 16]).add_signature_headers(&mut headers, &method, target, body, &context, NOW_MS);
     let verify = |method: &Method, target: &str, headers: &HeaderMap, now: u64| {
-        let claims = RpcVerifier::with_challenge(&secret, [7; 16]).verify(headers, method, target, now)?;
+        let claims = RpcVerifier::with_challenge(&secret, [7; 16])
+            .verify_headers_and_reject_replay(headers, method, target, now)?;
         claims.check_body(body).map(|()| claims.context)
     };
     assert_eq!(verify(&method, target, &headers, NOW_MS + 1), Ok(context));

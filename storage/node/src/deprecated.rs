@@ -21,6 +21,11 @@ impl Node {
 }
 
 impl PlannedRecovery {
+    #[deprecated(note = "renamed to `reject_unaccepted_data_loss`")]
+    pub fn check_data_loss(&self) -> Result<(), StartError> {
+        self.reject_unaccepted_data_loss()
+    }
+
     #[deprecated(note = "renamed to `close_disks`")]
     pub fn close(self) -> BoxFuture<'static, ()> {
         self.close_disks()

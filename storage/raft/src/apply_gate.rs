@@ -45,7 +45,7 @@ impl ApplyGate {
     }
 
     /// Waits until the entry may be applied.
-    pub(crate) async fn wait_to_enter(&self, index: u64) {
+    pub(crate) async fn wait_until_apply_allowed(&self, index: u64) {
         loop {
             let changed = self.changed.notified();
             let Err(expires_at) = self.allow_apply_unless_paused(index) else { return };
@@ -111,14 +111,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_has_one_holder_can_be_moved_and_expires() {
         let gate = ApplyGate::default();
-        gate.wait_to_enter(5).await;
+        gate.wait_until_apply_allowed(5).await;
         assert_eq!((gate.pause_for_repair(1, 0), gate.pause_for_repair(2, 0)), (Some(5), None));
         assert!(gate.allow_apply_unless_paused(6).is_err());
         assert_eq!(gate.pause_for_repair(1, 6), Some(6));
         gate.resume(Some(2));
         assert!(gate.allow_apply_unless_paused(6).is_ok() && gate.allow_apply_unless_paused(7).is_err());
         let paused = Instant::now();
-        gate.wait_to_enter(7).await;
+        gate.wait_until_apply_allowed(7).await;
         assert!(paused.elapsed() >= PAUSE_TIMEOUT);
         assert_eq!(gate.pause_for_repair(2, 0), Some(7));
         gate.resume(Some(2));
@@ -129,7 +129,7 @@ mod tests {
     async fn the_pauses_of_a_repair_and_an_export_neither_refuse_nor_end_each_other() {
         let gate = ApplyGate::default();
         let timeout = Duration::from_secs(1);
-        gate.wait_to_enter(5).await;
+        gate.wait_until_apply_allowed(5).await;
         assert_eq!((gate.pause_for_repair(1, 6), gate.pause_for_export(1, 0, timeout)), (Some(6), Some(5)));
         assert_eq!(gate.pause_for_export(2, 0, timeout), None);
         gate.resume(Some(1));

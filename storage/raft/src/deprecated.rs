@@ -10,6 +10,7 @@ use cairn_storage_base::descriptors;
 use cairn_storage_base::disk_share::DiskScheduler;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     DiskDb, DiskDbOpenError, LocalReplicas, MembershipChangeError, PreparedMetadataRepair, ReclaimProgress,
@@ -26,6 +27,11 @@ pub fn is_corruption(error: &str) -> bool {
 }
 
 impl DiskDb {
+    #[deprecated(note = "renamed to `scan_and_record_damage`")]
+    pub fn scan_for_damage(&self, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
+        self.scan_and_record_damage(stop)
+    }
+
     #[deprecated(note = "renamed to `estimate_unflushed_bytes`")]
     pub fn unflushed_bytes(&self) -> u64 {
         self.estimate_unflushed_bytes()
@@ -96,9 +102,9 @@ impl DiskDb {
         self.list_replica_records()
     }
 
-    #[deprecated(note = "renamed to `record_free_space`")]
+    #[deprecated(note = "renamed to `pace_catch_up_by_free_space`")]
     pub fn note_free_space(&self, free: u64) {
-        self.record_free_space(free);
+        self.pace_catch_up_by_free_space(free);
     }
 
     #[deprecated(note = "renamed to `unreadable_ranges`")]
@@ -136,6 +142,11 @@ impl DiskDbOpenError {
 }
 
 impl LocalReplicas {
+    #[deprecated(note = "renamed to `wait_briefly_for_catch_up`")]
+    pub async fn is_caught_up(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.wait_briefly_for_catch_up(group, replica).await
+    }
+
     #[deprecated(note = "renamed to `pause_peers_for_repair`")]
     pub async fn prepare_repair(
         &self,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cairn_storage_api::meta::{CommandBatch, Query, QueryResponse};
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
-use cairn_storage_testing::check_round_trip;
+use cairn_storage_testing::assert_round_trip_if_decodes;
 use cairn_storage_testing::samples::{self, CLUSTER, DISK};
 use openraft::vote::RaftLeaderId;
 use serde_bytes::ByteBuf;
@@ -53,7 +53,7 @@ pub fn entry_seeds() -> Vec<Vec<u8>> {
 /// Fuzzes the log entry decoder.
 pub fn raft_entry(data: &[u8]) -> bool {
     let decode = |bytes: &[u8]| codec::decode_entry(&Bytes::copy_from_slice(bytes)).ok();
-    check_round_trip(data, decode, |entry| codec::encode_entry(entry).unwrap_or_default())
+    assert_round_trip_if_decodes(data, decode, |entry| codec::encode_entry(entry).unwrap_or_default())
 }
 
 /// Returns seeds for `raft_record`. The first byte selects the kind of record.
@@ -81,22 +81,26 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
 pub fn raft_record(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     match kind {
-        0 => check_round_trip(
+        0 => assert_round_trip_if_decodes(
             bytes,
             |b| codec::decode_marker(b).ok(),
             |(log, m)| codec::encode_marker(log.as_ref(), m).unwrap_or_default(),
         ),
-        1 => {
-            check_round_trip(bytes, |b| codec::decode_vote(b).ok(), |vote| codec::encode_vote(vote).unwrap_or_default())
-        }
-        2 => check_round_trip(
+        1 => assert_round_trip_if_decodes(
+            bytes,
+            |b| codec::decode_vote(b).ok(),
+            |vote| codec::encode_vote(vote).unwrap_or_default(),
+        ),
+        2 => assert_round_trip_if_decodes(
             bytes,
             |b| codec::decode_log_id(b).ok(),
             |id| codec::encode_log_id(id.as_ref()).unwrap_or_default(),
         ),
-        3 => {
-            check_round_trip(bytes, |b| codec::decode_replica(b).ok(), |r| codec::encode_replica(r).unwrap_or_default())
-        }
+        3 => assert_round_trip_if_decodes(
+            bytes,
+            |b| codec::decode_replica(b).ok(),
+            |r| codec::encode_replica(r).unwrap_or_default(),
+        ),
         4 => {
             let encode = |envelope: &_| codec::encode_envelope(envelope).map(Vec::from).unwrap_or_default();
             let Ok(envelope) = codec::decode_envelope(bytes) else { return false };
@@ -106,7 +110,7 @@ pub fn raft_record(data: &[u8]) -> bool {
             let joined = codec::join_batch(5, &[neighbor.clone(), own, neighbor]).expect("it can be joined");
             let batch = codec::decode_batch(&joined).expect("the joined batch decodes");
             assert_eq!(batch.envelopes, [first.clone(), envelope, first]);
-            check_round_trip(bytes, |bytes| codec::decode_envelope(bytes).ok(), encode)
+            assert_round_trip_if_decodes(bytes, |bytes| codec::decode_envelope(bytes).ok(), encode)
         }
         _ => crate::disk_db::keys::parse_log_index(bytes).is_some_and(|index| {
             assert_eq!(bytes[12..], index.to_be_bytes());
@@ -173,7 +177,11 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
 pub fn raft_message(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     if *kind % 2 == 1 {
-        return check_round_trip(bytes, |bytes| RaftReply::decode(bytes).ok(), |reply| reply.encode().to_vec());
+        return assert_round_trip_if_decodes(
+            bytes,
+            |bytes| RaftReply::decode(bytes).ok(),
+            |reply| reply.encode().to_vec(),
+        );
     }
     if let Ok(RaftMessage { body: RaftMessageBody::Append(append) | RaftMessageBody::PipelinedAppend(append), .. }) =
         RaftMessage::decode(bytes)
@@ -184,7 +192,7 @@ pub fn raft_message(data: &[u8]) -> bool {
         assert_eq!(read.entries, request.entries);
         assert_eq!(AppendV1::new(&read), Ok(reencoded));
     }
-    check_round_trip(
+    assert_round_trip_if_decodes(
         bytes,
         |bytes| RaftMessage::decode(bytes).ok(),
         |message| message.encode().unwrap_or_default().to_vec(),

@@ -15,7 +15,7 @@
 //!    `LocalReplicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
 //!    triggers an election only in case 7, and with a pre-vote, which honors that guarantee.
 //! 2. openraft forgets that guarantee on restart. So a restarted voter waits a full lease before it saves a vote for
-//!    another candidate ([`ReadLeases::wait_before_vote`]); no vote counts until it is saved. It campaigns after
+//!    another candidate ([`ReadLeases::relinquish_and_wait_to_vote`]); no vote counts until it is saved. It campaigns after
 //!    `election_min_ms` at the earliest.
 //! 3. The leader is part of its own majority, and openraft lets it adopt any higher vote that it sees in a reply. So it
 //!    *surrenders* before it saves a vote: it ends its lease, invalidates the round in progress, and waits for key
@@ -237,7 +237,7 @@ impl ReadLeases {
     }
 
     /// Returns whether the leader lease is valid. Calls `renew` once when more than half of it has elapsed.
-    pub(crate) fn has_leader_lease(&self, renew: impl FnOnce()) -> bool {
+    pub(crate) fn check_lease_and_renew_if_due(&self, renew: impl FnOnce()) -> bool {
         let mut ledger = self.ledger.lock();
         let Some(remaining) = ledger.leader_lease_remaining(DualClockInstant::now()) else { return false };
         if remaining < LEADER_LEASE / MAX_CLOCK_DRIFT / 2 && !std::mem::replace(&mut ledger.is_renewing, true) {
@@ -256,7 +256,7 @@ impl ReadLeases {
     }
 
     /// Ends the leader lease, then waits until saving a new vote cannot violate any lease.
-    pub(crate) async fn wait_before_vote(&self, elects_another: bool) {
+    pub(crate) async fn relinquish_and_wait_to_vote(&self, elects_another: bool) {
         let until = self.ledger.lock().relinquish_for_vote(elects_another);
         sleep_if_future(until).await;
     }
@@ -272,7 +272,7 @@ impl ReadLeases {
 
     /// Registers a command as pending, and waits until no gateway holds a lease on a response that the command may
     /// change.
-    pub(crate) async fn wait_before_write(self: &Arc<Self>, command: &Command) -> PendingWriteGuard {
+    pub(crate) async fn register_write_and_await_leases(self: &Arc<Self>, command: &Command) -> PendingWriteGuard {
         let scopes: Vec<_> = command.affected_scopes().into_iter().map(|scope| self.hasher.hash_one(scope)).collect();
         let until = self.ledger.lock().begin_write(&scopes);
         let guard = PendingWriteGuard { leases: self.clone(), scopes };

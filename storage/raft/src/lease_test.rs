@@ -120,7 +120,7 @@ fn simulate_term(seed: u64, drift: u32) -> Result<[u32; 2], &'static str> {
             left => served[0] += u32::from(left.is_some()),
         }
         let number = random.random_range(0..KEYS);
-        match cache.lookup(&object_query(number), gateway) {
+        match cache.lookup_and_count_miss(&object_query(number), gateway) {
             ReadCacheLookup::Hit(hit) if is_deposed || *hit != object_result(values[number]) => return Err("cache"),
             ReadCacheLookup::Hit(_) => served[1] += 1,
             ReadCacheLookup::Hot => sent.push(LeaseEvent::Query(number, gateway)),

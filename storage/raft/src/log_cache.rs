@@ -88,7 +88,7 @@ impl LogCache {
     }
 
     /// Counts a round of maintenance, so that an idle cache returns to its share.
-    pub(crate) fn count_idle_round(&mut self, flushed: Option<u64>) {
+    pub(crate) fn count_idle_round_and_evict(&mut self, flushed: Option<u64>) {
         self.idle_rounds = self.idle_rounds.saturating_add(1);
         self.evict_excess(flushed);
     }
@@ -253,7 +253,7 @@ mod tests {
         (0..10).for_each(|index| cache.push(entry(index), 10));
         cache.evict_to(0, Some(9));
         assert_eq!(cache.first_index(), 6);
-        (0..IDLE_ROUNDS).for_each(|_| cache.count_idle_round(Some(9)));
+        (0..IDLE_ROUNDS).for_each(|_| cache.count_idle_round_and_evict(Some(9)));
         cache.evict_to(0, Some(9));
         assert_eq!((cache.first_index(), cache.bytes), (10, 0));
     }

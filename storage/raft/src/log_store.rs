@@ -196,7 +196,7 @@ impl RaftLogStore {
     /// Runs the cache's periodic maintenance.
     pub(crate) fn age_cache(&self) {
         let state = &mut *self.shared.state.lock();
-        state.cache.count_idle_round(state.flushed_index);
+        state.cache.count_idle_round_and_evict(state.flushed_index);
     }
 
     /// Bytes of the entries in the log, to within a mebibyte.
@@ -427,7 +427,9 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.leases().wait_before_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica).await;
+        self.leases()
+            .relinquish_and_wait_to_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica)
+            .await;
         let mut changes =
             vec![RaftDbChange::PutState { key: self.state_key(keys::VOTE), value: codec::encode_vote(vote)? }];
         let write = {

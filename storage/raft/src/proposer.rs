@@ -138,7 +138,7 @@ impl Proposer {
     ) -> Result<Result<CommandOutcome, Rejection>, GroupRequestError> {
         let reservation =
             QueueReservation::new(&self.queued_bytes, encoded.len(), self.max_bytes).ok_or(GroupRequestError::Busy)?;
-        let write_guard = self.leases.wait_before_write(&envelope.command).await;
+        let write_guard = self.leases.register_write_and_await_leases(&envelope.command).await;
         let (responder, response) = oneshot::channel();
         self.queue
             .try_send(QueuedCommand { envelope, encoded, responder, write_guard, _reservation: reservation })

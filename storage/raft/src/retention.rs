@@ -81,7 +81,7 @@ impl LogHolds {
 
     /// Advances and ends holds, and returns the last entry that may be purged now. `matched` returns the last entry that
     /// a replica has stored, or `None` if the log is no longer replicated to it.
-    pub(crate) fn update_and_limit_purge(
+    pub(crate) fn update_holds_and_get_purge_index(
         &self,
         log: LogUsage,
         matched: &dyn Fn(ReplicaId) -> Option<u64>,
@@ -174,16 +174,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_log_after_a_large_snapshot_is_retained_until_the_receiver_has_it() {
         let (holds, guard) = large_hold();
-        assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(0)), Some(7));
+        assert_eq!(holds.update_holds_and_get_purge_index(log_usage(60), &|_| Some(0)), Some(7));
         assert_eq!(holds.log_size_limit_for_holds(GIB), 201 * GIB);
         guard.record_installed();
         drop(guard);
         for matched in [8, 500, 999, 1_000] {
             assert!(holds.has_catching_up_receiver());
             tokio::time::advance(SNAPSHOT_STALL_TIMEOUT / 2).await;
-            assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(matched)), Some(matched));
+            assert_eq!(holds.update_holds_and_get_purge_index(log_usage(60), &|_| Some(matched)), Some(matched));
         }
-        holds.update_and_limit_purge(log_usage(0), &|_| None);
+        holds.update_holds_and_get_purge_index(log_usage(0), &|_| None);
         assert_eq!((holds.has_catching_up_receiver(), holds.log_size_limit_for_holds(GIB)), (false, GIB));
     }
 
@@ -201,7 +201,7 @@ mod tests {
                     guard.record_installed();
                 }
                 tokio::time::advance(stalled).await;
-                assert_eq!(holds.update_and_limit_purge(log, &|_| Some(7)), Some(1_000));
+                assert_eq!(holds.update_holds_and_get_purge_index(log, &|_| Some(7)), Some(1_000));
                 assert!(!guard.has_recent_progress());
             }
         }
@@ -211,9 +211,9 @@ mod tests {
     fn a_hold_ends_when_its_snapshot_fails_or_its_receiver_leaves() {
         let (holds, first) = large_hold();
         holds.add_hold(ReplicaId(3), 9).record_installed();
-        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| Some(0)), Some(7));
+        assert_eq!(holds.update_holds_and_get_purge_index(log_usage(0), &|_| Some(0)), Some(7));
         drop(first);
-        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| Some(0)), Some(9));
-        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| None), Some(1_000));
+        assert_eq!(holds.update_holds_and_get_purge_index(log_usage(0), &|_| Some(0)), Some(9));
+        assert_eq!(holds.update_holds_and_get_purge_index(log_usage(0), &|_| None), Some(1_000));
     }
 }

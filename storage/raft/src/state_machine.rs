@@ -252,7 +252,7 @@ impl RaftStateMachine<RaftTypes> for StateMachineAdapter {
             let index = entry.0.log_id.index();
             if self.apply_gate.allow_apply_unless_paused(index).is_err() {
                 self.apply_batch(&mut pending).await?;
-                self.apply_gate.wait_to_enter(index).await;
+                self.apply_gate.wait_until_apply_allowed(index).await;
             }
             pending.push(entry);
             if pending.is_full() {

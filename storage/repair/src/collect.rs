@@ -83,14 +83,15 @@ async fn collect_garbage_in_group(
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
         drop(node.client().submit(group, Command::SetGrace { grace_ms }).await?);
     }
-    let mut has_more = repeat_until_done(group, |limit| {
+    let mut has_more = repeat_up_to_step_limit(group, |limit| {
         collect_garbage_step_with_hints(node, hints, group, grace.manifest_grace_ms(), limit)
     })
     .await?;
     for bucket in node.client().read(group, queries::SealedBuckets {}).await? {
-        has_more |=
-            repeat_until_done(group, |limit| node.client().submit(group, commands::PurgeBucket { bucket, limit }))
-                .await?;
+        has_more |= repeat_up_to_step_limit(group, |limit| {
+            node.client().submit(group, commands::PurgeBucket { bucket, limit })
+        })
+        .await?;
     }
     Ok(has_more)
 }
@@ -114,18 +115,18 @@ pub(crate) async fn collect_garbage_step_with_hints(
     let started = Instant::now();
     let query = queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit };
     let (hashes, limit) = client.read(group, query).await?;
-    hints.send_for_chunks(node, group, &hashes).await;
+    hints.send_or_queue_hints(node, group, &hashes).await;
     // Leave the manifests that became due after the query to the next command.
     let grace_ms = grace_ms.saturating_add(started.elapsed().as_millis() as u64);
     let response = client.submit(group, commands::CollectGarbage { limit, grace_ms }).await;
     if !matches!(response, Ok(Ok(StepProgress { taken: 0, .. }))) {
-        hints.send_for_chunks(node, group, &hashes).await;
+        hints.send_or_queue_hints(node, group, &hashes).await;
     }
     response
 }
 
 /// Repeats a command until it reports no more work, at most [`MAX_STEPS`] times. Returns whether work remains.
-async fn repeat_until_done<F: Future<Output = CollectResult>>(
+async fn repeat_up_to_step_limit<F: Future<Output = CollectResult>>(
     group: GroupId,
     command: impl Fn(u32) -> F,
 ) -> Result<bool, ServiceError> {
@@ -167,7 +168,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_micros(micros_per_record) * limit).await;
                 Ok(Ok(StepProgress { taken: limit, more: true }))
             };
-            assert!(repeat_until_done(GroupId(1), command).await.unwrap());
+            assert!(repeat_up_to_step_limit(GroupId(1), command).await.unwrap());
             assert_eq!(largest.get(), expected);
         }
     }

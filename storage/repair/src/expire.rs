@@ -214,7 +214,7 @@ impl LifecycleScan<'_> {
                 if !classes.is_empty() {
                     transitions.push(self.transition_version(key.clone(), record.clone(), classes));
                 }
-                let expiration = evaluator.evaluate_next(&key, &record, is_latest, is_last);
+                let expiration = evaluator.advance_and_find_due_expiration(&key, &record, is_latest, is_last);
                 let Some(DueExpiration { which, tags }) = expiration else { return };
                 let target = build_delete_target(key, &record, which);
                 match tags.is_empty() {
@@ -258,7 +258,7 @@ impl LifecycleScan<'_> {
             let Some((key, version)) = next else { return Ok(true) };
             if let Some(after) = last_complete_key
                 && self
-                    .submit_if_unchanged(Command::SetBookmark {
+                    .submit_if_settings_unchanged(Command::SetBookmark {
                         bucket,
                         bookmark: LifecycleBookmark { of: scan_id, after },
                     })
@@ -347,7 +347,10 @@ impl LifecycleScan<'_> {
         };
         let expected = listed.attributes.label(label).cloned();
         let value = Some(class.as_bytes().to_vec().into());
-        match self.submit_if_unchanged(Command::SetLabel { bucket, key, version, label, expected, value }).await {
+        match self
+            .submit_if_settings_unchanged(Command::SetLabel { bucket, key, version, label, expected, value })
+            .await
+        {
             Ok(Err(Rejection::SettingsChanged)) => Ok(false),
             // Continue on full disks: expirations free space.
             Ok(_) | Err(ServiceError::Full) => Ok(true),
@@ -360,7 +363,7 @@ impl LifecycleScan<'_> {
         &self,
         command: impl TypedCommand<Response = commands::DeleteResults>,
     ) -> Result<bool, ServiceError> {
-        let Ok(deletions) = self.submit_if_unchanged(command).await? else { return Ok(false) };
+        let Ok(deletions) = self.submit_if_settings_unchanged(command).await? else { return Ok(false) };
         let count = deletions.iter().filter(|deletion| deletion.is_ok()).count();
         metrics::counter!("cairn_lifecycle_expired_total").increment(count as u64);
         tracing::debug!(bucket = %self.bucket, count, "lifecycle rules expired versions");
@@ -368,7 +371,7 @@ impl LifecycleScan<'_> {
     }
 
     /// Sends a command that applies only if the bucket settings are unchanged.
-    async fn submit_if_unchanged<C: TypedCommand>(
+    async fn submit_if_settings_unchanged<C: TypedCommand>(
         &self,
         command: C,
     ) -> Result<Result<C::Response, Rejection>, ServiceError> {
@@ -405,7 +408,7 @@ impl LifecycleScan<'_> {
                 if self.rules.iter().any(|rule| rule.is_abort_due(&upload.key, upload.initiated_ms, self.calendar)) {
                     let command = Command::AbortUpload { bucket, key: upload.key, upload: upload.id };
                     // Ignore other rejections: an upload that was completed or aborted meanwhile is gone too.
-                    if matches!(self.submit_if_unchanged(command).await?, Err(Rejection::SettingsChanged)) {
+                    if matches!(self.submit_if_settings_unchanged(command).await?, Err(Rejection::SettingsChanged)) {
                         return Ok(false);
                     }
                 }

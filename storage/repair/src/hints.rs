@@ -75,7 +75,7 @@ impl PendingHints {
 
 impl GarbageHintSender {
     /// Hints every piece that the chunks may have, on the disks that their rows name.
-    pub async fn send_for_chunks(&self, node: &dyn MaintenanceNode, group: GroupId, hashes: &[[u8; 32]]) {
+    pub async fn send_or_queue_hints(&self, node: &dyn MaintenanceNode, group: GroupId, hashes: &[[u8; 32]]) {
         let by_disk = pieces_by_disk(&node.client().map(), group, hashes);
         let send = |(disk, ids): (DiskId, Vec<ChunkId>)| async move {
             // A disk that has failed to take hints is left to `retry`, so that it does not slow down collection.

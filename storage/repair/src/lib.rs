@@ -46,7 +46,7 @@ pub use node::MaintenanceNode;
 pub use options::RepairOptions;
 pub use pressure::refresh_pressure_and_get_grace;
 pub use progress::ScanProgress;
-pub use ranges::{RangeDisk, RangeProgress, audit_all_references, maintain_ranges};
+pub use ranges::{RangeDisk, RangeProgress, maintain_ranges, queue_all_incomplete_chunks};
 pub use scan::run_disk_scans;
 pub use scrub::{DiskScrubber, scrub_disk_until_cancelled};
 

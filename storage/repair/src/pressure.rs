@@ -34,7 +34,7 @@ pub async fn refresh_pressure_and_get_grace(node: &dyn MaintenanceNode) -> Resul
 
 pub async fn track_space_pressure(node: Arc<dyn MaintenanceNode>) {
     loop {
-        if let Err(error) = refresh_pressure(&*node).await {
+        if let Err(error) = refresh_and_commit_pressure(&*node).await {
             tracing::debug!(
                 %error,
                 "failed to refresh space pressure (whether a disk is nearly full); keeping the last value"
@@ -44,7 +44,7 @@ pub async fn track_space_pressure(node: Arc<dyn MaintenanceNode>) {
     }
 }
 
-async fn refresh_pressure(node: &dyn MaintenanceNode) -> Result<(), ServiceError> {
+async fn refresh_and_commit_pressure(node: &dyn MaintenanceNode) -> Result<(), ServiceError> {
     refresh_pressure_and_get_grace(node).await?;
     let pressure = *node.pressure().lock();
     metrics::gauge!("cairn_gc_pressure").set(u8::from(pressure.active));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_storage_api::client::blocks::{can_rebuild, read_by_block};
+use cairn_storage_api::client::blocks::{can_rebuild, read_blocks_from_any_source};
 use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_api::status::DamagedCopy;
 use cairn_storage_base::runtime;
@@ -33,8 +33,10 @@ pub async fn rebuild_from_damaged_copies(
         return Err(DiskError::Corrupt);
     }
     let source_indexes: Vec<usize> = (0..sources.len()).collect();
-    let data =
-        read_by_block(0..len, source_indexes, |source_index, range| sources[source_index].get(chunk, range)).await?;
+    let data = read_blocks_from_any_source(0..len, source_indexes, |source_index, range| {
+        sources[source_index].get(chunk, range)
+    })
+    .await?;
     let data = verify_chunk_hash(chunk, data).await?;
     metrics::counter!("cairn_chunks_rebuilt_total").increment(1);
     tracing::info!(%chunk, "a chunk was rebuilt from the good blocks of its damaged copies");

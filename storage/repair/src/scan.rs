@@ -245,7 +245,7 @@ impl DiskScan {
         let mut failures = 0;
         loop {
             let mut delay = delay;
-            match self.scan_next_page(after, check_placement).await {
+            match self.sweep_and_check_next_page(after, check_placement).await {
                 Ok(Some(last)) if only_group.is_none_or(|group| last.group <= group) => {
                     (after, failures) = (Some(last), 0)
                 }
@@ -268,7 +268,7 @@ impl DiskScan {
     }
 
     /// Processes the next chunks after `after`, group by group. Returns the position to resume at, if more remain.
-    async fn scan_next_page(
+    async fn sweep_and_check_next_page(
         &mut self,
         after: Option<ChunkId>,
         check_placement: bool,

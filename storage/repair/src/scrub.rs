@@ -15,7 +15,7 @@ use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::types::{ChunkId, DiskId, ErasureScheme, StorageForm, UnixMillis, now_ms};
 use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk::{ChunkStat, ChunkStore, DiskOrderCursor, DiskOrderStep};
-use cairn_storage_erasure::locate::{SearchScope, locate_pieces, read_and_decode_stripe};
+use cairn_storage_erasure::locate::{SearchScope, query_disks_for_pieces, read_and_decode_stripe};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -145,9 +145,9 @@ pub async fn scrub_disk_until_cancelled(
 ) {
     let mut unreadable_streak = 0;
     loop {
-        let round_started_ms = wait_for_round(&scrubber, &store).await;
+        let round_started_ms = await_and_begin_round(&scrubber, &store).await;
         let result = IoPriority::Low
-            .scope(scrub_until_save(&*node, disk, &store, &scrubber, round_started_ms, &mut unreadable_streak))
+            .scope(scrub_until_save_is_due(&*node, disk, &store, &scrubber, round_started_ms, &mut unreadable_streak))
             .await;
         // A busy disk may end every step early, after some progress.
         if matches!(result, Ok(_) | Err(DiskError::Busy)) {
@@ -162,7 +162,7 @@ pub async fn scrub_disk_until_cancelled(
 }
 
 /// Waits until a scrub round is due or requested, and returns the round's start time.
-async fn wait_for_round(scrubber: &DiskScrubber, store: &ChunkStore) -> UnixMillis {
+async fn await_and_begin_round(scrubber: &DiskScrubber, store: &ChunkStore) -> UnixMillis {
     loop {
         let delay = {
             let stored_bytes = store.usage().bytes;
@@ -206,14 +206,15 @@ fn sampled_scheme(id: ChunkId, round_started_ms: UnixMillis) -> Option<ErasureSc
 
 /// Decodes a chunk from its parity shards and as few data shards as possible. Returns whether that showed a mismatch,
 /// which is then reported. A stripe of which too few shards can be reached is skipped.
-pub(crate) async fn has_stripe_mismatch(
+pub(crate) async fn verify_stripe_and_queue_mismatch(
     node: &dyn MaintenanceNode,
     disk: DiskId,
     chunk: ChunkId,
     scheme: ErasureScheme,
 ) -> bool {
     let client = node.client();
-    let located = locate_pieces(client, &client.map(), &[chunk], SearchScope::Rows).await.pop().unwrap_or_default();
+    let located =
+        query_disks_for_pieces(client, &client.map(), &[chunk], SearchScope::Rows).await.pop().unwrap_or_default();
     let mut shards: Vec<_> = located.pieces_in_form(StorageForm::Shards(scheme)).copied().collect();
     shards.reverse();
     match read_and_decode_stripe(client, chunk, scheme, shards).await {
@@ -235,7 +236,7 @@ pub(crate) async fn has_stripe_mismatch(
 }
 
 /// Verifies one copy, and queues a bad one for repair. Returns whether it is bad, and the number of bytes read.
-async fn scrub_piece(
+async fn verify_piece_and_queue_if_bad(
     node: &dyn MaintenanceNode,
     disk: DiskId,
     store: &ChunkStore,
@@ -266,7 +267,7 @@ async fn scrub_piece(
     let mut is_corrupt = damage.is_some();
     let mut bytes_read = f64::from(info.len);
     if let Some(scheme) = sampled_scheme(id, round_started_ms).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
-        is_corrupt = has_stripe_mismatch(node, disk, id.chunk_id(), scheme).await;
+        is_corrupt = verify_stripe_and_queue_mismatch(node, disk, id.chunk_id(), scheme).await;
         bytes_read += f64::from(info.len) * scheme.data_shards() as f64;
     }
     metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
@@ -275,7 +276,7 @@ async fn scrub_piece(
 
 /// Continues the scrub that began at `round_started_ms` until its progress should be saved. Returns whether chunks remain.
 /// `unreadable_streak` counts unreadable copies in a row.
-async fn scrub_until_save(
+async fn scrub_until_save_is_due(
     node: &dyn MaintenanceNode,
     disk: DiskId,
     store: &Arc<ChunkStore>,
@@ -298,9 +299,13 @@ async fn scrub_until_save(
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))?;
         let (scrub_result, len) = match next? {
-            DiskOrderStep::Chunk(id, info) => {
-                (Some(scrub_piece(node, disk, store, id, info, round_started_ms, unreadable_streak).await?), info.len)
-            }
+            DiskOrderStep::Chunk(id, info) => (
+                Some(
+                    verify_piece_and_queue_if_bad(node, disk, store, id, info, round_started_ms, unreadable_streak)
+                        .await?,
+                ),
+                info.len,
+            ),
             DiskOrderStep::Skipped => (None, 0),
             DiskOrderStep::Finished => {
                 scan_metadata_and_finish_round(disk, scrubber, round_started_ms).await;
@@ -378,10 +383,10 @@ mod tests {
         inject_damage(&disk);
         let scrubber = DiskScrubber::load_or_create_progress(dir.path());
         scrubber.restart_scrub_now();
-        let round_started_ms = wait_for_round(&scrubber, &store).await;
+        let round_started_ms = await_and_begin_round(&scrubber, &store).await;
         let started = Instant::now();
         let mut unreadable_streak = 0;
-        while scrub_until_save(&*node, disk_id(1), &store, &scrubber, round_started_ms, &mut unreadable_streak)
+        while scrub_until_save_is_due(&*node, disk_id(1), &store, &scrubber, round_started_ms, &mut unreadable_streak)
             .await
             .unwrap()
         {}

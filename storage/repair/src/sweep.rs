@@ -123,7 +123,8 @@ async fn queue_repair_of_needed_damaged(
     group: GroupId,
     damaged: Vec<([u8; 32], Option<u64>)>,
 ) -> Result<Vec<u64>, ScanStepError> {
-    let needed = node.client().check_chunks_needed(group, damaged.iter().map(|(hash, _)| *hash).collect()).await?;
+    let needed =
+        node.client().query_which_chunks_needed(group, damaged.iter().map(|(hash, _)| *hash).collect()).await?;
     let (hashes, segments): (Vec<[u8; 32]>, Vec<Option<u64>>) =
         damaged.into_iter().zip(needed).filter(|(_, needed)| *needed).map(|(damaged, _)| damaged).unzip();
     if !hashes.is_empty() {

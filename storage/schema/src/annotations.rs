@@ -13,7 +13,7 @@ impl KeyBuilder {
     }
 
     /// The key range of a set's annotations whose names start with `prefix`.
-    pub fn annotations_with_prefix(&self, set: VersionId, prefix: &str) -> KeyRange {
+    pub fn annotation_prefix_range(&self, set: VersionId, prefix: &str) -> KeyRange {
         let DbKey { cf, bytes } = self.annotation(set, prefix);
         KeyRange::starting_with(cf, bytes)
     }

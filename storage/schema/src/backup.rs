@@ -63,7 +63,7 @@ impl KeyBuilder {
     }
 
     /// Present while the group lists the chunks that a restore awaits.
-    pub fn awaited_tracking_flag(&self) -> DbKey {
+    pub fn awaited_tracking_flag_key(&self) -> DbKey {
         self.table_key(MetaTable::Backup, &[&[3]])
     }
 

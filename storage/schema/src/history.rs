@@ -103,7 +103,7 @@ impl KeyBuilder {
     }
 
     /// The database key that holds the position of a garbage collection pass that spans several commands.
-    pub fn history_sweep_pass(&self) -> DbKey {
+    pub fn history_sweep_position_key(&self) -> DbKey {
         self.table_key(MetaTable::HistoryWork, &[])
     }
 
@@ -162,7 +162,7 @@ impl KeyBuilder {
         all.starting_at(self.last_tags(bucket, key, mark).bytes)
     }
 
-    pub fn row_index_entry(&self, bucket: BucketId, mark: HistoryMark, key: &[u8]) -> DbKey {
+    pub fn row_index_key(&self, bucket: BucketId, mark: HistoryMark, key: &[u8]) -> DbKey {
         self.history_record_key(HistoryRecordKind::Index, bucket, &[&mark.to_number().to_be_bytes(), key])
     }
 
@@ -196,11 +196,11 @@ impl KeyBuilder {
         self.history_record_key(HistoryRecordKind::Schedules, bucket, &[])
     }
 
-    pub fn body_holder_count(&self, id: ManifestId) -> DbKey {
+    pub fn body_holder_count_key(&self, id: ManifestId) -> DbKey {
         self.table_key(MetaTable::HistoryRecords, &[&[HistoryRecordKind::SharedBody as u8], &id.0])
     }
 
-    pub fn annotation_holder_count(&self, set: VersionId) -> DbKey {
+    pub fn annotation_holder_count_key(&self, set: VersionId) -> DbKey {
         let index = set.log_index.to_be_bytes();
         let position = set.position.to_be_bytes();
         self.table_key(MetaTable::HistoryRecords, &[&[HistoryRecordKind::SharedSet as u8], &index, &position])

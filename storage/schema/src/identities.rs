@@ -26,7 +26,7 @@ impl KeyBuilder {
         self.table_range(MetaTable::Rights, &[])
     }
 
-    pub fn access_key_record(&self, access_key: &str) -> DbKey {
+    pub fn access_key_record_key(&self, access_key: &str) -> DbKey {
         self.table_key(MetaTable::AccessKey, &[access_key.as_bytes()])
     }
 
@@ -52,7 +52,7 @@ impl KeyBuilder {
     }
 
     /// Index entry for a user's membership in an IAM group. The group's record lists the members.
-    pub fn group_by_member(&self, user: UserId, group: &str) -> DbKey {
+    pub fn group_by_member_key(&self, user: UserId, group: &str) -> DbKey {
         self.table_key(MetaTable::GroupByMember, &[&user.0, group.as_bytes()])
     }
 

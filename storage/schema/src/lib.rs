@@ -259,7 +259,7 @@ impl KeyBuilder {
         self.table_key(MetaTable::Bucket, &[&bucket.0.to_be_bytes()])
     }
 
-    pub fn bucket_to_purge(&self, bucket: BucketId) -> DbKey {
+    pub fn bucket_to_purge_key(&self, bucket: BucketId) -> DbKey {
         self.table_key(MetaTable::BucketToPurge, &[&bucket.0.to_be_bytes()])
     }
 
@@ -375,7 +375,7 @@ impl KeyBuilder {
         self.table_key(MetaTable::UploadUser, &[&upload.0])
     }
 
-    pub fn user_upload_count(&self, user: UserId) -> DbKey {
+    pub fn user_upload_count_key(&self, user: UserId) -> DbKey {
         self.table_key(MetaTable::UserUploadCount, &[&user.0])
     }
 
@@ -469,7 +469,7 @@ impl KeyBuilder {
         self.table_key(MetaTable::User, &[&id.0])
     }
 
-    pub fn user_by_name(&self, name: &str) -> DbKey {
+    pub fn user_by_name_key(&self, name: &str) -> DbKey {
         self.table_key(MetaTable::UserByName, &[name.as_bytes()])
     }
 
@@ -477,7 +477,7 @@ impl KeyBuilder {
         self.table_range(MetaTable::UserByName, &[])
     }
 
-    pub fn user_by_access_key(&self, access_key: &str) -> DbKey {
+    pub fn user_by_access_key_db_key(&self, access_key: &str) -> DbKey {
         self.table_key(MetaTable::UserByAccessKey, &[access_key.as_bytes()])
     }
 
@@ -498,7 +498,7 @@ impl KeyBuilder {
         self.table_range(MetaTable::Directory, &[prefix.as_bytes()])
     }
 
-    pub fn directory_by_owner(&self, owner: UserId, name: &str) -> DbKey {
+    pub fn directory_by_owner_key(&self, owner: UserId, name: &str) -> DbKey {
         self.table_key(MetaTable::DirectoryByOwner, &[&owner.0, name.as_bytes()])
     }
 

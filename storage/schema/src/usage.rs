@@ -50,19 +50,19 @@ impl KeyBuilder {
         self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[2], &id.0])
     }
 
-    pub fn ledger_annotation_set(&self, bucket: BucketId, set: VersionId) -> DbKey {
+    pub fn ledger_annotation_set_key(&self, bucket: BucketId, set: VersionId) -> DbKey {
         let index = set.log_index.to_be_bytes();
         let position = set.position.to_be_bytes();
         self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[3], &index, &position])
     }
 
     /// The database key that counts the object keys with a version of a manifest.
-    pub fn ledger_key_count(&self, bucket: BucketId, id: ManifestId) -> DbKey {
-        self.ledger_version_count(bucket, id, "")
+    pub fn ledger_key_count_db_key(&self, bucket: BucketId, id: ManifestId) -> DbKey {
+        self.ledger_version_count_key(bucket, id, "")
     }
 
     /// The database key that counts one object key's versions of a manifest.
-    pub fn ledger_version_count(&self, bucket: BucketId, id: ManifestId, key: &str) -> DbKey {
+    pub fn ledger_version_count_key(&self, bucket: BucketId, id: ManifestId, key: &str) -> DbKey {
         self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[4], &id.0, key.as_bytes()])
     }
 

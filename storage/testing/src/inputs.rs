@@ -182,7 +182,7 @@ impl InputMutator {
             2 => self.mutate_byte(input, at, |rng, _| rng.random()),
             3 => self.mutate_byte(input, at, |rng, byte| byte.wrapping_add_signed(rng.random_range(-4..=4))),
             4 => {
-                let number = self.encode_boundary_value();
+                let number = self.random_boundary_value_bytes();
                 let end = (at + number.len()).min(input.len());
                 input.splice(at..end, number);
             }
@@ -225,7 +225,7 @@ impl InputMutator {
     }
 
     /// Returns a boundary value, encoded in 1 to 8 bytes, as a varint, or as digits.
-    fn encode_boundary_value(&mut self) -> Vec<u8> {
+    fn random_boundary_value_bytes(&mut self) -> Vec<u8> {
         let number = BOUNDARY_VALUES[self.random_below(BOUNDARY_VALUES.len())];
         let width = 1 << self.random_below(4);
         match self.random_below(5) {

@@ -35,7 +35,7 @@ pub fn default_or_full<T>(default: T, full: T) -> T {
 
 /// Returns whether `bytes` decode. If so, checks that the value survives a round trip, that its encoding is not much
 /// larger than the input, and that truncated or extended input is rejected.
-pub fn check_round_trip<T: Debug>(
+pub fn assert_round_trip_if_decodes<T: Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Option<T>,
     encode: impl Fn(&T) -> Vec<u8>,

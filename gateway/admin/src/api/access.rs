@@ -39,7 +39,7 @@ pub async fn explain_access(gateway: &Gateway, query: &RequestParams) -> Result<
         name => {
             // Refresh the user cache, so that all earlier changes are visible.
             gateway.refresh_users().await;
-            let (caller, is_disabled) = gateway.user_by_name(name).await?.ok_or(Code::NoSuchUser)?;
+            let (caller, is_disabled) = gateway.find_user_with_disabled_flag(name).await?.ok_or(Code::NoSuchUser)?;
             if is_disabled {
                 return Ok(decision(false, "the user is disabled".to_owned(), None));
             }

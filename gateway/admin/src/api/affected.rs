@@ -46,7 +46,7 @@ impl From<DirectoryEntry> for SearchedBucket {
 ///
 /// # Errors
 /// `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn find_affected_objects(
+pub async fn search_page_for_affected_objects(
     gateway: &Gateway,
     pass: AuthorizedPass,
     mut request: GatewayRequest,
@@ -64,7 +64,7 @@ pub async fn find_affected_objects(
             Some(id) => next_deleted_bucket(gateway, pass, id.saturating_sub(1)).await?,
             None => gateway.read_directory_entry(pass, name).await?.map(SearchedBucket::from),
         },
-        None => fetch_next_bucket(gateway, pass, None).await?,
+        None => next_live_or_deleted_bucket(gateway, pass, None).await?,
     };
     let Some(bucket) = bucket else {
         return Ok(AffectedObjects::default());
@@ -78,28 +78,27 @@ pub async fn find_affected_objects(
         history_cursor.and_then(|(key, position)| Some((key.to_owned(), position.parse::<u128>().ok()?)));
     let cursor = match position.strip_prefix(UPLOAD_CURSOR_PREFIX) {
         _ if search.manifests.is_empty() || history_cursor.is_some() => None,
-        Some(upload) => search.search_uploads(from, upload.parse().ok()).await?,
-        None => match search.search_versions(from, position.parse().ok().map(VersionSelector::Id)).await? {
-            None => search.search_uploads(ListFrom::Start, None).await?,
+        Some(upload) => search.collect_affected_upload_parts(from, upload.parse().ok()).await?,
+        None => match search.collect_affected_versions(from, position.parse().ok().map(VersionSelector::Id)).await? {
+            None => search.collect_affected_upload_parts(ListFrom::Start, None).await?,
             cursor => cursor,
         },
     };
     let cursor = match cursor {
         None if !search.manifests.is_empty() && gateway.cluster_level() >= ClusterLevel::V4 => {
-            search.search_history(history_cursor).await?
+            search.collect_affected_history(history_cursor).await?
         }
         cursor => cursor,
     };
-    let next = match cursor {
-        Some((key, position)) => {
-            Some(SearchCursor { bucket: bucket.name.clone(), after: Some(key), version: Some(position) })
-        }
-        None => fetch_next_bucket(gateway, pass, Some(bucket.name.clone())).await?.map(|next| SearchCursor {
-            bucket: next.name,
-            after: None,
-            version: None,
-        }),
-    };
+    let next =
+        match cursor {
+            Some((key, position)) => {
+                Some(SearchCursor { bucket: bucket.name.clone(), after: Some(key), version: Some(position) })
+            }
+            None => next_live_or_deleted_bucket(gateway, pass, Some(bucket.name.clone()))
+                .await?
+                .map(|next| SearchCursor { bucket: next.name, after: None, version: None }),
+        };
     let more = search.manifests.len() >= PAGE_SIZE as usize;
     Ok(AffectedObjects { checked: search.checked_count as u64, next, objects: search.affected_urls, more })
 }
@@ -135,7 +134,11 @@ impl<'a> AffectedSearch<'a> {
         Ok(self.client.read(self.bucket.group, query).await?)
     }
 
-    async fn search_versions(&mut self, from: ListFrom, after: Option<VersionSelector>) -> Result<NextCursor, S3Error> {
+    async fn collect_affected_versions(
+        &mut self,
+        from: ListFrom,
+        after: Option<VersionSelector>,
+    ) -> Result<NextCursor, S3Error> {
         let bucket = self.bucket.id;
         let prefix = String::new();
         let delimiter = None;
@@ -159,7 +162,7 @@ impl<'a> AffectedSearch<'a> {
     }
 
     /// Searches the past versions that snapshots and the history window hold.
-    async fn search_history(&mut self, after: Option<(String, u128)>) -> Result<NextCursor, S3Error> {
+    async fn collect_affected_history(&mut self, after: Option<(String, u128)>) -> Result<NextCursor, S3Error> {
         let query = queries::Saved { bucket: self.bucket.id, after, limit: PAGE_SIZE };
         let ListingPage { entries, more } = self.query(query).await?;
         let mut cursor = None;
@@ -197,7 +200,11 @@ impl<'a> AffectedSearch<'a> {
         Ok(false)
     }
 
-    async fn search_uploads(&mut self, from: ListFrom, after_upload: Option<UploadId>) -> Result<NextCursor, S3Error> {
+    async fn collect_affected_upload_parts(
+        &mut self,
+        from: ListFrom,
+        after_upload: Option<UploadId>,
+    ) -> Result<NextCursor, S3Error> {
         let bucket = self.bucket.id;
         let prefix = String::new();
         let delimiter = None;
@@ -221,7 +228,7 @@ impl<'a> AffectedSearch<'a> {
     }
 }
 
-async fn fetch_next_bucket(
+async fn next_live_or_deleted_bucket(
     gateway: &Gateway,
     pass: AuthorizedPass,
     after: Option<String>,

@@ -33,7 +33,7 @@ pub async fn change_setting(
     value: Option<&str>,
 ) -> Result<ClusterSettingsReport, S3Error> {
     if name == "history-window" {
-        return set_history_window(client, value).await;
+        return set_default_history_window(client, value).await;
     }
     if name == "minio-defaults" {
         return set_boolean_setting(client, name, value, ClusterLevel::V5, |map, is_on| map.minio_defaults = is_on)
@@ -150,7 +150,7 @@ async fn set_boolean_setting(
 }
 
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.
-async fn set_history_window(client: &Client, value: Option<&str>) -> Result<ClusterSettingsReport, S3Error> {
+async fn set_default_history_window(client: &Client, value: Option<&str>) -> Result<ClusterSettingsReport, S3Error> {
     let level_check = client.level().require(ClusterLevel::V4, "The setting history-window");
     level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
     let error_message = "The history window must be from a second to ten years, or off.";
@@ -175,7 +175,7 @@ async fn set_history_window(client: &Client, value: Option<&str>) -> Result<Clus
 }
 
 /// Returns the longest default history window among the metadata groups that respond, and whether every group has it.
-async fn read_history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
+async fn read_longest_history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
     if client.level() < ClusterLevel::V4 {
         return (None, None);
     }
@@ -239,7 +239,7 @@ pub async fn build_settings_report(
     map: &ClusterMap,
     pressure: &SpacePressure,
 ) -> ClusterSettingsReport {
-    let (history_window_ms, history_window_consistent) = read_history_window(client, map).await;
+    let (history_window_ms, history_window_consistent) = read_longest_history_window(client, map).await;
     ClusterSettingsReport {
         gc_grace_ms: map.settings.gc_grace_ms(),
         gc_pressure_percent: pressure.percent,

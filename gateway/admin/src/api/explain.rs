@@ -100,7 +100,7 @@ fn describe_chunk(map: &ClusterMap, span: &ChunkSpan, is_encrypted: bool, copies
     let stored_length = if is_encrypted {
         encrypted_len(span.len as usize) as u64
     } else {
-        span.to_entry().as_stored_bytes().len.into()
+        span.to_entry().to_entry_with_stored_len().len.into()
     };
     ChunkPlacement {
         offset: span.offset,

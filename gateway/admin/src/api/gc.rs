@@ -21,7 +21,7 @@ const MAX_ENTRIES_PER_STEP: u32 = 1000;
 pub async fn run_gc_step_in_all_groups(client: &Client) -> Result<GcStepResponse, S3Error> {
     let map = config::read_newest_map(client).await?;
     let grace = GcGrace::effective(&map.settings, &config::read_gc_pressure(client).await?);
-    let steps = join_all(map.metadata_groups().map(|group| run_gc_step(client, group, grace))).await;
+    let steps = join_all(map.metadata_groups().map(|group| set_grace_and_run_gc_step(client, group, grace))).await;
     Ok(GcStepResponse {
         taken: steps.iter().flatten().map(|step| u64::from(step.taken)).sum::<u64>(),
         more: steps.iter().flatten().any(|step| step.more),
@@ -30,7 +30,7 @@ pub async fn run_gc_step_in_all_groups(client: &Client) -> Result<GcStepResponse
 }
 
 /// Runs one garbage collection step in a Raft group. Returns `None` if the group does not respond.
-async fn run_gc_step(client: &Client, group: GroupId, grace: GcGrace) -> Option<StepProgress> {
+async fn set_grace_and_run_gc_step(client: &Client, group: GroupId, grace: GcGrace) -> Option<StepProgress> {
     // The group's leader may not have applied the grace period for space pressure yet.
     client.submit(group, Command::SetGrace { grace_ms: grace.chunk_grace_ms() }).await.ok()?.ok()?;
     client
@@ -40,13 +40,13 @@ async fn run_gc_step(client: &Client, group: GroupId, grace: GcGrace) -> Option<
         .ok()
 }
 
-pub async fn fetch_garbage_report(client: &Client, start_scan: bool) -> Result<GarbageReport, S3Error> {
+pub async fn start_scans_or_report_garbage(client: &Client, start_scan: bool) -> Result<GarbageReport, S3Error> {
     let map = config::read_newest_map(client).await?;
     let pressure = config::read_gc_pressure(client).await?;
     let grace = GcGrace::effective(&map.settings, &pressure);
     let groups = join_all(map.metadata_groups().map(|group| fetch_group_garbage(client, group)));
     let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
-    let disks = join_all(disks.map(|disk| fetch_disk_garbage(client, disk, start_scan)));
+    let disks = join_all(disks.map(|disk| query_or_start_disk_scan(client, disk, start_scan)));
     let (groups, disks) = tokio::join!(groups, disks);
     Ok(GarbageReport {
         pressure: pressure.active,
@@ -64,7 +64,7 @@ async fn fetch_group_garbage(client: &Client, group: GroupId) -> GroupGarbage {
     GroupGarbage { group: group.0, garbage_manifests }
 }
 
-async fn fetch_disk_garbage(client: &Client, disk: &DiskEntry, start_scan: bool) -> DiskGarbage {
+async fn query_or_start_disk_scan(client: &Client, disk: &DiskEntry, start_scan: bool) -> DiskGarbage {
     let status = match client.repair_service(disk.id).filter(|_| client.is_up(disk.id)) {
         Some(service) => service.walk(start_scan).await.ok(),
         None => None,
@@ -98,28 +98,28 @@ pub async fn measure_deleted_size(client: &Client) -> DeletedSize {
     DeletedSize { bytes: size.bytes, partial: size.is_partial }
 }
 
-fn require_early_collection(client: &Client) -> Result<(), S3Error> {
+fn require_early_collection_level(client: &Client) -> Result<(), S3Error> {
     let level_check = client.level().require(ClusterLevel::V6, "Early garbage collection");
     level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, error.to_string()))
 }
 
 /// Requests an early collection in every group. Fails unless all have committed the request.
 pub async fn request_early_collection(client: &Client) -> Result<EarlyCollection, S3Error> {
-    require_early_collection(client)?;
+    require_early_collection_level(client)?;
     let map = config::read_newest_map(client).await?;
     let requests = map.metadata_groups().map(|group| client.submit(group, garbage::RequestCollection {}));
     for response in join_all(requests).await {
         response?.map_err(log_unexpected_rejection)?;
     }
-    early_collection_report(client, false).await
+    query_or_start_early_sweeps(client, false).await
 }
 
 /// Returns the state of early collection, after requesting a sweep on each disk if `start_sweep`.
-pub async fn early_collection_report(client: &Client, start_sweep: bool) -> Result<EarlyCollection, S3Error> {
-    require_early_collection(client)?;
+pub async fn query_or_start_early_sweeps(client: &Client, start_sweep: bool) -> Result<EarlyCollection, S3Error> {
+    require_early_collection_level(client)?;
     let map = config::read_newest_map(client).await?;
     let members: Vec<_> = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).collect();
-    let sweeps = join_all(members.iter().map(|disk| disk_sweep_state(client, disk.id, start_sweep)));
+    let sweeps = join_all(members.iter().map(|disk| query_or_start_disk_sweep(client, disk.id, start_sweep)));
     let states = join_all(map.metadata_groups().map(|group| client.read(group, garbage::State { manifests: vec![] })));
     let (sweeps, states) = tokio::join!(sweeps, states);
 
@@ -152,7 +152,7 @@ pub async fn early_collection_report(client: &Client, start_sweep: bool) -> Resu
     Ok(EarlyCollection { blockers, groups, disks })
 }
 
-async fn disk_sweep_state(client: &Client, disk: DiskId, start_sweep: bool) -> Option<RunState> {
+async fn query_or_start_disk_sweep(client: &Client, disk: DiskId, start_sweep: bool) -> Option<RunState> {
     let service = client.repair_service(disk).filter(|_| client.is_up(disk))?;
     service.early_sweep(start_sweep).await.ok().map(to_run_state)
 }

@@ -45,7 +45,7 @@ static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| routes::admin_routes().bui
 #[inline(never)]
 pub fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayRequest) -> BoxFuture<'_, HandlerResult> {
     Box::pin(async move {
-        let _permit = identities::authorize_identity_read(gateway, pass, &request).await?;
+        let _permit = identities::authorize_read_and_take_permit(gateway, pass, &request).await?;
         ROUTER.dispatch(&request.key.clone(), to_routable_request(gateway, Some(pass), request)).await
     })
 }

@@ -20,7 +20,7 @@ pub(super) async fn get_bucket_quota(
     AuthorizedClient(client): AuthorizedClient,
     PathParams([bucket]): PathParams<1>,
 ) -> JsonResult<BucketQuota> {
-    bucket_quota_report(&client, &bucket).await.map(SortedJson)
+    fetch_bucket_quota_report(&client, &bucket).await.map(SortedJson)
 }
 
 pub(super) async fn put_bucket_quota(
@@ -29,7 +29,7 @@ pub(super) async fn put_bucket_quota(
     QueryParams(query): QueryParams,
 ) -> JsonResult<BucketQuota> {
     set_bucket_quota(&client, &bucket, Some(parse_quota(&query)?)).await?;
-    bucket_quota_report(&client, &bucket).await.map(SortedJson)
+    fetch_bucket_quota_report(&client, &bucket).await.map(SortedJson)
 }
 
 pub(super) async fn remove_bucket_quota(
@@ -37,11 +37,11 @@ pub(super) async fn remove_bucket_quota(
     PathParams([bucket]): PathParams<1>,
 ) -> JsonResult<BucketQuota> {
     set_bucket_quota(&client, &bucket, None).await?;
-    bucket_quota_report(&client, &bucket).await.map(SortedJson)
+    fetch_bucket_quota_report(&client, &bucket).await.map(SortedJson)
 }
 
-async fn bucket_quota_report(client: &Client, bucket: &str) -> Result<BucketQuota, S3Error> {
-    let usage = load_bucket_usage(client, bucket).await?;
+async fn fetch_bucket_quota_report(client: &Client, bucket: &str) -> Result<BucketQuota, S3Error> {
+    let usage = load_usage_if_bucket_has_quota(client, bucket).await?;
     let history = load_history_overview(client, bucket).await?;
     let quota = build_quota_report(usage.map(|usage| QuotaUsage { is_counted: usage.counts_from.is_none(), usage }));
     let (history_bytes, history_objects) = history.map(|history| (history.bytes, history.objects)).unzip();
@@ -67,7 +67,7 @@ async fn load_history_overview(client: &Client, bucket: &str) -> Result<Option<B
     if client.level() < ClusterLevel::V4 {
         return Ok(None);
     }
-    let entry = find_active_bucket(client, bucket).await?;
+    let entry = require_active_bucket(client, bucket).await?;
     let overview = client.read(entry.group, queries::Overview { bucket: entry.id }).await?;
     overview.map(Some).ok_or_else(|| no_such_bucket(bucket))
 }
@@ -77,7 +77,7 @@ pub(super) async fn get_user_quota(
     pass: AuthorizedPass,
     PathParams([name]): PathParams<1>,
 ) -> JsonResult<UserQuota> {
-    user_quota_report(gateway.client(pass), refresh_and_require_user(&gateway, &name).await?.id, &name)
+    fetch_user_quota_report(gateway.client(pass), refresh_and_require_user(&gateway, &name).await?.id, &name)
         .await
         .map(SortedJson)
 }
@@ -105,7 +105,7 @@ pub(super) async fn remove_user_quota(
 async fn refresh_and_require_user(gateway: &Gateway, name: &str) -> Result<Caller, S3Error> {
     gateway.refresh_users().await;
     let unknown = || S3Error::with_message(Code::NoSuchEntity, format!("There is no user {name}."));
-    Ok(gateway.user_by_name(name).await?.ok_or_else(unknown)?.0)
+    Ok(gateway.find_user_with_disabled_flag(name).await?.ok_or_else(unknown)?.0)
 }
 
 async fn change_user_quota(
@@ -119,10 +119,10 @@ async fn change_user_quota(
     }
     shares::set_user_quota(client, owner.id, quota).await?;
     tracing::info!(user = owner.name, quota = describe_quota(quota), "the quota of a user was changed");
-    user_quota_report(client, owner.id, &owner.name).await.map(SortedJson)
+    fetch_user_quota_report(client, owner.id, &owner.name).await.map(SortedJson)
 }
 
-async fn user_quota_report(client: &Client, user: UserId, name: &str) -> Result<UserQuota, S3Error> {
+async fn fetch_user_quota_report(client: &Client, user: UserId, name: &str) -> Result<UserQuota, S3Error> {
     let group_shares = shares::read_all_shares(client, user).await?;
     let quota = group_shares.iter().flatten().next().map(|share| share.quota);
     let UsageAmount { objects, bytes } = shares::total_usage(&group_shares);
@@ -152,7 +152,7 @@ fn parse_quota(query: &RequestParams) -> Result<Quota, S3Error> {
 /// # Errors
 /// `NoSuchBucket`, or the error of a Raft group that does not respond.
 pub async fn set_bucket_quota(client: &Client, bucket: &str, quota: Option<Quota>) -> Result<(), S3Error> {
-    let entry = find_active_bucket(client, bucket).await?;
+    let entry = require_active_bucket(client, bucket).await?;
     let command = Command::SetQuota { bucket: entry.id, quota };
     match client.submit(entry.group, command).await? {
         Ok(_) => {
@@ -168,14 +168,14 @@ pub async fn set_bucket_quota(client: &Client, bucket: &str, quota: Option<Quota
 ///
 /// # Errors
 /// As [`set_bucket_quota`].
-pub async fn load_bucket_usage(client: &Client, bucket: &str) -> Result<Option<BucketUsage>, S3Error> {
-    let entry = find_active_bucket(client, bucket).await?;
+pub async fn load_usage_if_bucket_has_quota(client: &Client, bucket: &str) -> Result<Option<BucketUsage>, S3Error> {
+    let entry = require_active_bucket(client, bucket).await?;
     let usage = client.read(entry.group, queries::Usage { bucket: entry.id }).await?;
     // A bucket without limits is counted only for its owner's quota.
     Ok(usage.filter(|usage| usage.quota != Quota::default()))
 }
 
-pub(super) async fn find_active_bucket(client: &Client, bucket: &str) -> Result<DirectoryEntry, S3Error> {
+pub(super) async fn require_active_bucket(client: &Client, bucket: &str) -> Result<DirectoryEntry, S3Error> {
     let entry = client
         .read(ROOT_GROUP, queries::Directory { name: bucket.to_owned() })
         .await?

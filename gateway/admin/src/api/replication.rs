@@ -23,7 +23,7 @@ use futures::future::join_all;
 use metrics::gauge;
 use tokio::time::timeout;
 
-use super::quota::find_active_bucket;
+use super::quota::require_active_bucket;
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(super) const METRICS_MAX_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
 pub(super) async fn get_replication_report(gateway: Gateway, pass: AuthorizedPass) -> SortedJson<ReplicationReport> {
     let client = gateway.client(pass);
     let targets = &gateway.settings().replication;
-    let (buckets, complete) = collect_backlogs(client, targets, Duration::ZERO).await;
+    let (buckets, complete) = collect_and_probe_backlogs(client, targets, Duration::ZERO).await;
     let targets = targets.all().iter().cloned();
     let targets = targets
         .map(|target| ReplicationTargetReport { name: target.name, endpoint: target.endpoint, buckets: target.buckets })
@@ -50,7 +50,7 @@ pub(super) async fn verify_replication(
     PathParams([bucket]): PathParams<1>,
     request: GatewayRequest,
 ) -> JsonResult<ComparisonPage> {
-    compare_page(&gateway, pass, request, &bucket, ComparisonMode::Verify).await.map(SortedJson)
+    verify_or_resync_page(&gateway, pass, request, &bucket, ComparisonMode::Verify).await.map(SortedJson)
 }
 
 pub(super) async fn resync_replication(
@@ -60,10 +60,10 @@ pub(super) async fn resync_replication(
     request: GatewayRequest,
 ) -> JsonResult<ComparisonPage> {
     let mode = ComparisonMode::Resync { overwrite: request.query.has("force") };
-    compare_page(&gateway, pass, request, &bucket, mode).await.map(SortedJson)
+    verify_or_resync_page(&gateway, pass, request, &bucket, mode).await.map(SortedJson)
 }
 
-async fn compare_page(
+async fn verify_or_resync_page(
     gateway: &Gateway,
     pass: AuthorizedPass,
     mut request: GatewayRequest,
@@ -75,7 +75,7 @@ async fn compare_page(
     level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
     let step = serde_json::from_slice(&request.read_verified_body(gateway).await?)
         .map_err(|error| S3Error::with_message(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
-    let bucket = find_active_bucket(gateway.client(pass), bucket).await?;
+    let bucket = require_active_bucket(gateway.client(pass), bucket).await?;
     let comparer = gateway.settings().replication.comparer();
     let comparer =
         comparer.ok_or_else(|| S3Error::with_message(Code::InvalidRequest, "This gateway does not replicate."))?;
@@ -84,7 +84,7 @@ async fn compare_page(
 
 /// Returns one element for each bucket and destination, and whether every group responded. A destination that seems up
 /// to date is probed, unless that was done within `max_probe_age`.
-pub(super) async fn collect_backlogs(
+pub(super) async fn collect_and_probe_backlogs(
     client: &Client,
     targets: &ReplicationTargets,
     max_probe_age: Duration,

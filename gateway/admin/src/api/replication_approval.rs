@@ -13,7 +13,7 @@ use cairn_storage_api::meta::replication::{ReplicationConfig, ReplicationDestina
 use cairn_storage_api::meta::{Command, CommandEnvelope, Rejection, queries};
 use cairn_storage_base::types::{ClusterLevel, OperationId};
 
-use super::quota::find_active_bucket;
+use super::quota::require_active_bucket;
 
 pub(super) async fn approve_destination(
     gateway: Gateway,
@@ -33,7 +33,7 @@ pub(super) async fn approve_destination(
         .map_err(|error| invalid(format!("{error}. Until then, add {target}={name} to --replication-allow.")))?;
 
     let client = gateway.client(pass);
-    let DirectoryEntry { id: bucket, group, owner, .. } = find_active_bucket(client, name).await?;
+    let DirectoryEntry { id: bucket, group, owner, .. } = require_active_bucket(client, name).await?;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
     let epoch = settings.epoch.ok_or_else(|| no_such_bucket(name))?;
     let mut rules =

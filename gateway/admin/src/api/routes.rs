@@ -43,7 +43,7 @@ pub(super) fn admin_routes() -> RouterBuilder {
             upgrade::finish_upgrade(&client).await.map(SortedJson)
         })
         .bind(ROUTES.rotate_keys, async |gateway: Gateway, pass: AuthorizedPass, QueryParams(query)| {
-            rotate::rotate_master_key(&gateway, pass, query.has("replace-lost")).await.map(SortedJson)
+            rotate::run_key_rotation_step(&gateway, pass, query.has("replace-lost")).await.map(SortedJson)
         })
         .bind_with_rest(ROUTES.quota, quota::get_bucket_quota)
         .bind_with_rest(ROUTES.set_quota, quota::put_bucket_quota)
@@ -66,10 +66,10 @@ pub(super) fn admin_routes() -> RouterBuilder {
             access::explain_access(&gateway, &query).await.map(SortedJson)
         })
         .bind_with_rest(ROUTES.fsck_group, async |AuthorizedClient(client), PathParams([group]), QueryParams(query)| {
-            fsck::check_group_page(&client, &group, &query).await.map(SortedJson)
+            fsck::fsck_page_of_group_chunks(&client, &group, &query).await.map(SortedJson)
         })
         .bind_with_rest(ROUTES.fsck_disk, async |AuthorizedClient(client), PathParams([disk]), QueryParams(query)| {
-            fsck::check_disk_page(&client, &disk, query.get("after")).await.map(SortedJson)
+            fsck::fsck_page_of_disk_pieces(&client, &disk, query.get("after")).await.map(SortedJson)
         })
         .bind_with_rest(
             ROUTES.fsck_metadata,
@@ -80,19 +80,19 @@ pub(super) fn admin_routes() -> RouterBuilder {
             },
         )
         .bind(ROUTES.fsck_objects, async |gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest| {
-            affected::find_affected_objects(&gateway, pass, request).await.map(SortedJson)
+            affected::search_page_for_affected_objects(&gateway, pass, request).await.map(SortedJson)
         })
         .bind(ROUTES.gc, async |AuthorizedClient(client)| {
-            gc::fetch_garbage_report(&client, false).await.map(SortedJson)
+            gc::start_scans_or_report_garbage(&client, false).await.map(SortedJson)
         })
         .bind(ROUTES.gc_groups, async |AuthorizedClient(client)| {
             gc::run_gc_step_in_all_groups(&client).await.map(SortedJson)
         })
         .bind(ROUTES.gc_disks, async |AuthorizedClient(client)| {
-            gc::fetch_garbage_report(&client, true).await.map(SortedJson)
+            gc::start_scans_or_report_garbage(&client, true).await.map(SortedJson)
         })
         .bind(ROUTES.early_gc, async |AuthorizedClient(client)| {
-            gc::early_collection_report(&client, false).await.map(SortedJson)
+            gc::query_or_start_early_sweeps(&client, false).await.map(SortedJson)
         })
         .bind(ROUTES.early_gc_size, async |AuthorizedClient(client)| {
             SortedJson(gc::measure_deleted_size(&client).await)
@@ -101,7 +101,7 @@ pub(super) fn admin_routes() -> RouterBuilder {
             gc::request_early_collection(&client).await.map(SortedJson)
         })
         .bind(ROUTES.early_gc_disks, async |AuthorizedClient(client)| {
-            gc::early_collection_report(&client, true).await.map(SortedJson)
+            gc::query_or_start_early_sweeps(&client, true).await.map(SortedJson)
         })
         .bind(ROUTES.scrub, async |AuthorizedClient(client)| {
             SortedJson(scrub::query_or_start_scrubs(&client, false).await)

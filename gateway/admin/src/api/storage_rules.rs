@@ -12,7 +12,7 @@ use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{BucketStorageRules, ClusterLevel, InvalidStorageRule, StorageRule};
 
-use super::quota::find_active_bucket;
+use super::quota::require_active_bucket;
 
 /// The cluster-wide settings that make up the default rule.
 pub(super) const DEFAULT_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
@@ -42,7 +42,7 @@ pub(super) async fn put_rules(
 /// # Errors
 /// `NoSuchBucket`, `InternalError` if the stored rules are malformed, or the error of a Raft group that does not respond.
 pub async fn load_bucket_rules(gateway: &Gateway, pass: AuthorizedPass, bucket: &str) -> Result<StorageRules, S3Error> {
-    let entry = find_active_bucket(gateway.client(pass), bucket).await?;
+    let entry = require_active_bucket(gateway.client(pass), bucket).await?;
     let client = gateway.client(pass);
     let settings = client.read(entry.group, queries::BucketSettings { bucket: entry.id }).await?;
     let rules = settings
@@ -75,7 +75,7 @@ pub async fn store_bucket_rules(
     rules: &BucketStorageRules,
 ) -> Result<(), S3Error> {
     check_level(gateway.cluster_level())?;
-    let entry = find_active_bucket(gateway.client(pass), bucket).await?;
+    let entry = require_active_bucket(gateway.client(pass), bucket).await?;
     let text = to_sorted_json(rules);
     let value = (!rules.rules().is_empty()).then(|| text.clone().into());
     let command = Command::SetBucketSetting { bucket: entry.id, setting: BucketSetting::StorageRules, value };

@@ -17,7 +17,7 @@ pub async fn fetch_upgrade_report(client: &Client) -> UpgradeReport {
 /// `OperationAborted` with the reasons why the level cannot be raised, or the error of a root group that does not
 /// respond.
 pub async fn finish_upgrade(client: &Client) -> Result<UpgradeReport, S3Error> {
-    match upgrade::finish_upgrade(client).await {
+    match upgrade::raise_cluster_to_newest_level(client).await {
         Ok(survey) => Ok(build_upgrade_report(&survey)),
         Err(UpgradeError::Service(error)) => Err(error.into()),
         Err(error) => Err(S3Error::with_message(Code::OperationAborted, error.to_string())),

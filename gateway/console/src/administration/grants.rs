@@ -6,7 +6,7 @@ use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use super::{next_page_link, render_list_heading, render_withdrawal_prompt, text_input};
+use super::{next_page_link, render_heading_with_create_form, render_withdrawal_prompt, text_input};
 use crate::formatting::render_time;
 use crate::language::t;
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, frame};
@@ -23,7 +23,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let page = request.call_api(call.with_query("user", user.1)).await;
     let skip: usize = request.query_param_or_empty("skip").parse().unwrap_or(0);
     let content = html! {
-        (render_list_heading(request, "grants", t("Grants"), Some(t("New grant")), html! {
+        (render_heading_with_create_form(request, "grants", t("Grants"), Some(t("New grant")), html! {
             (text_input(request, t("User"), "user"))
             (text_input(request, t("Bucket"), "bucket"))
             (text_input(request, t("Key, or a prefix followed by *"), "key"))

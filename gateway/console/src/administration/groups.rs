@@ -6,7 +6,7 @@ use maud::html;
 use super::policy_cards::PolicyCardOwner;
 use super::{
     action_button, delete_button_with_prompt, fetch_iam_page, may_offer_iam_action, member_elements, next_page_link,
-    render_breadcrumbs, render_list_heading, text_input,
+    render_breadcrumbs, render_heading_with_create_form, text_input,
 };
 use crate::formatting::render_time;
 use crate::language::t;
@@ -16,7 +16,7 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
     let response = fetch_iam_page(request, "ListGroups", &[]).await?;
     let groups = member_elements(&response, "Groups");
     let content = html! {
-        (render_list_heading(request, "groups", t("Groups"), may_offer_iam_action(request, "CreateGroup").then_some(t("New group")), html! {
+        (render_heading_with_create_form(request, "groups", t("Groups"), may_offer_iam_action(request, "CreateGroup").then_some(t("New group")), html! {
             (text_input(request, t("Name"), "name"))
             button.main { (t("Create group")) }
         }))

@@ -20,7 +20,7 @@ use crate::{ConsoleRequest, form};
 const MAX_LISTED_BUCKETS: &str = "50";
 
 /// Returns whether the page shows root's keys.
-pub(super) fn is_for_root(request: &ConsoleRequest) -> bool {
+pub(super) fn shows_root_keys(request: &ConsoleRequest) -> bool {
     request.caller.is_root() && (request.path == "keys" || request.query_param_or_empty("name") == request.caller.name)
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rej
         .map(|bucket| bucket.child_text("Name"));
     let empty = RequestParams::default();
     let draft = if is_rejected { &request.form } else { &empty };
-    let is_root = is_for_root(request);
+    let is_root = shows_root_keys(request);
     let choices = [
         ("read", t("Read the chosen buckets")),
         ("write", t("Read, write and delete in the chosen buckets")),
@@ -101,14 +101,19 @@ pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketSc
 
 /// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
 /// `CreateAccessKey`.
-pub(super) async fn create_key(request: &ConsoleRequest, user: &[(&str, &str)]) -> Result<XmlElement, S3Error> {
+pub(super) async fn create_key_or_application(
+    request: &ConsoleRequest,
+    user: &[(&str, &str)],
+) -> Result<XmlElement, S3Error> {
     let name = request.form_field_or_empty("description").trim();
     let until = request.form_field_or_empty("until").trim();
     let expiry = format!("{until}T23:59:59Z");
     let mut key = vec![("Description", name)];
     key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
     let policy = match parse_bucket_scope(&request.form)? {
-        Some(scope) if is_for_root(request) => return Box::pin(create_application(request, name, &scope, &key)).await,
+        Some(scope) if shows_root_keys(request) => {
+            return Box::pin(create_application_user_with_key(request, name, &scope, &key)).await;
+        }
         scope => scope.as_ref().map(BucketScope::key_policy),
     };
     key.extend(policy.as_deref().map(|policy| ("PolicyDocument", policy)));
@@ -116,7 +121,7 @@ pub(super) async fn create_key(request: &ConsoleRequest, user: &[(&str, &str)]) 
 }
 
 /// Creates an application's user, which must be new, with its policy and key. Deletes it again if a later step fails.
-async fn create_application(
+async fn create_application_user_with_key(
     request: &ConsoleRequest,
     name: &str,
     scope: &BucketScope,

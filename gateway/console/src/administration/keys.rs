@@ -8,7 +8,8 @@ use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
 
 use super::{
-    action_button, delete_button_with_prompt, key_form, may_offer_iam_action, member_elements, render_iam_card,
+    action_button, delete_button_with_prompt, key_form, may_offer_iam_action, member_elements,
+    render_iam_card_unless_denied,
 };
 use crate::formatting::render_time;
 use crate::language::t;
@@ -51,10 +52,10 @@ pub(super) async fn render_key_cards(
         html! {}
     };
     let now = format_iso_8601(now_ms());
-    let is_root = key_form::is_for_root(request);
+    let is_root = key_form::shows_root_keys(request);
     html! {
         @if let Some(key) = created_key { (render_new_key(request, key)) }
-        (render_iam_card(t("Access keys"), listing, |listing| html! {
+        (render_iam_card_unless_denied(t("Access keys"), listing, |listing| html! {
             @if is_root {
                 p.hint { (t("Root's keys are never copied to a standby, so they stop working at a failover. Give each application a key for chosen buckets.")) }
             }
@@ -120,7 +121,7 @@ fn render_new_key(request: &ConsoleRequest, key: &XmlElement) -> Markup {
         section.card.glance.good role="status" {
             h2 { (t("New access key")) }
             p { (t("Save the secret key now. It will not be shown again.")) }
-            @if scope.is_some() && key_form::is_for_root(request) {
+            @if scope.is_some() && key_form::shows_root_keys(request) {
                 p.long { (t("This key is listed on the page of its new user:")) " " a href=(console_url("user", &[("name", user)])) { (user) } }
             }
             @for (id, label, value) in fields {
@@ -151,7 +152,7 @@ pub(super) async fn apply_key_action<'a>(
 ) -> Result<Option<XmlElement>, S3Error> {
     let key = ("AccessKeyId", request.form_field_or_empty("what"));
     let (action, key_params) = match request.form_field_or_empty("do") {
-        "key" => return Ok(key_form::create_key(request, &params).await?.child("AccessKey").cloned()),
+        "key" => return Ok(key_form::create_key_or_application(request, &params).await?.child("AccessKey").cloned()),
         "key-off" => ("UpdateAccessKey", vec![key, ("Status", "Inactive")]),
         "key-on" => ("UpdateAccessKey", vec![key, ("Status", "Active")]),
         "key-delete" => ("DeleteAccessKey", vec![key]),

@@ -109,7 +109,7 @@ fn next_page_link(page: &str, params: &[(&str, &str)], after: &str) -> Markup {
 }
 
 /// Renders a card from an IAM response. The card is omitted if access was denied.
-fn render_iam_card(
+fn render_iam_card_unless_denied(
     title: &str,
     response: &Result<XmlElement, S3Error>,
     content: impl FnOnce(&XmlElement) -> Markup,
@@ -122,7 +122,7 @@ fn render_iam_card(
 }
 
 /// Renders the heading of a list and, if `new_label` is set, the form that creates an item.
-fn render_list_heading(
+fn render_heading_with_create_form(
     request: &ConsoleRequest,
     page: &str,
     title: &str,

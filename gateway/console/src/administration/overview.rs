@@ -33,7 +33,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let getting_started = html! {
         @if buckets == Some((0, false)) {
             p.notice { (t("There are no buckets yet.")) " " a href=(CONSOLE_ROOT) { (t("Create one in the console")) } }
-            (quick_start::render_quick_start(request))
+            (quick_start::render_quick_start_if_allowed(request))
         }
     };
     let content = if is_administrator {

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use super::{
     action_button, delete_button_with_prompt, fetch_iam_page, may_offer_iam_action, member_elements, next_page_link,
-    render_breadcrumbs, render_iam_card, render_list_heading, text_input,
+    render_breadcrumbs, render_heading_with_create_form, render_iam_card_unless_denied, text_input,
 };
 use crate::formatting::render_time;
 use crate::language::{t, tf};
@@ -47,7 +47,7 @@ fn is_built_in(policy: &XmlElement) -> bool {
 pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let response = fetch_iam_page(request, "ListPolicies", &[]).await?;
     let content = html! {
-        (render_list_heading(request, "policies", t("Policies"), may_offer_iam_action(request, "CreatePolicy").then_some(t("New policy")), html! {
+        (render_heading_with_create_form(request, "policies", t("Policies"), may_offer_iam_action(request, "CreatePolicy").then_some(t("New policy")), html! {
             (text_input(request, t("Name"), "name"))
             (render_policy_editor(request, EXAMPLE_POLICY, true))
             button.main { (t("Create policy")) }
@@ -83,7 +83,7 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
     let content = html! {
         (render_breadcrumbs(&console_url("policies", &[]), t("Policies"), name))
         h1 { (name) @if is_built_in(policy) { " " span.badge { (t("built-in")) } } }
-        (render_iam_card(&tf("Policy document ({version})", &[("version", &shown_version)]), &version, |response| form::render_post_form(&page_url, "", html! {
+        (render_iam_card_unless_denied(&tf("Policy document ({version})", &[("version", &shown_version)]), &version, |response| form::render_post_form(&page_url, "", html! {
             (render_policy_editor(request, &decode_policy_document(response.child("PolicyVersion").map_or("", |entry| entry.child_text("Document"))), may_offer("CreatePolicyVersion")))
             @if may_offer("CreatePolicyVersion") {
                 p.hint { (t("Saving creates a new default version that takes effect immediately. A policy can have up to five versions.")) }
@@ -91,7 +91,7 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
             }
         })))
         @if !is_built_in(policy) {
-            (render_iam_card(t("Versions"), &versions, |response| html! { ul.entries { @for version in member_elements(response, "Versions") {
+            (render_iam_card_unless_denied(t("Versions"), &versions, |response| html! { ul.entries { @for version in member_elements(response, "Versions") {
                 @let id = version.child_text("VersionId");
                 li {
                     span { a href=(console_url("managed-policy", &[arn_param, ("version", id)])) { (id) } " " span.hint { (render_time(version.child_text("CreateDate"))) } }
@@ -103,7 +103,7 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
             } } }))
         }
         @if policy.child_text("AttachmentCount") != "0" {
-            (render_iam_card(t("Attached to"), &holders, |response| html! {
+            (render_iam_card_unless_denied(t("Attached to"), &holders, |response| html! {
                 ul.entries {
                     @for (list, element, page, kind) in [("PolicyUsers", "UserName", "user", t("User")), ("PolicyGroups", "GroupName", "group", t("Group"))] {
                         @for entry in member_elements(response, list) { li { a href=(console_url(page, &[("name", entry.child_text(element))])) { (entry.child_text(element)) } span.hint { (kind) } } }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::policies::{EXAMPLE_POLICY, decode_policy_document, posted_policy_text, render_policy_editor};
 use super::{
-    action_button, delete_button_with_prompt, may_offer_iam_action, member_elements, render_iam_card,
+    action_button, delete_button_with_prompt, may_offer_iam_action, member_elements, render_iam_card_unless_denied,
     render_withdrawal_prompt, text_input,
 };
 use crate::language::t;
@@ -40,7 +40,7 @@ impl<'a> PolicyCardOwner<'a> {
             .ok()
             .filter(|all_policies| all_policies.child_text("Marker").is_empty());
         let attached = request.call_iam(&format!("ListAttached{kind}Policies"), &[self.param]).await;
-        render_iam_card(t("Attached policies"), &attached, |response| {
+        render_iam_card_unless_denied(t("Attached policies"), &attached, |response| {
             html! {
                 ul.entries { @for policy in member_elements(response, "AttachedPolicies") { li {
                     a href=(console_url("managed-policy", &[("arn", policy.child_text("PolicyArn"))])) { (policy.child_text("PolicyName")) }
@@ -70,7 +70,7 @@ impl<'a> PolicyCardOwner<'a> {
             |name: &str| format!("{page_url}&inline={}", cairn_gateway_protocol::auth::sign::uri_encode(name));
         let may_put = may_offer_iam_action(request, &format!("Put{kind}Policy"));
         let save = html! { @if may_put { button.main name="do" value="put-inline" { (t("Save")) } } };
-        let list = render_iam_card(t("Inline policies"), &names, |response| {
+        let list = render_iam_card_unless_denied(t("Inline policies"), &names, |response| {
             html! {
                 ul.entries { @for name in member_elements(response, "PolicyNames") { li {
                     a href={ (policy_url(&name.text)) "#inline" } { (name.text) }
@@ -92,14 +92,14 @@ impl<'a> PolicyCardOwner<'a> {
         let policy = request.call_iam(&format!("Get{kind}Policy"), &[self.param, ("PolicyName", open_name)]).await;
         html! {
             (list)
-            div id="inline" { (render_iam_card(open_name, &policy, |response| form::render_post_form(&policy_url(open_name), "", html! {
+            div id="inline" { (render_iam_card_unless_denied(open_name, &policy, |response| form::render_post_form(&policy_url(open_name), "", html! {
                 (form::hidden_input("policy", open_name)) (render_policy_editor(request, &decode_policy_document(response.child_text("PolicyDocument")), may_put)) (save)
             }))) }
         }
     }
 
     /// Refuses a new inline policy whose name is taken, because IAM would replace the existing one.
-    async fn check_name_is_free(&self, request: &ConsoleRequest) -> Result<(), S3Error> {
+    async fn check_inline_policy_name_is_free(&self, request: &ConsoleRequest) -> Result<(), S3Error> {
         let names =
             request.call_iam(&format!("List{}Policies", self.kind), &[self.param, ("MaxItems", "1000")]).await?;
         if member_elements(&names, "PolicyNames")
@@ -115,7 +115,7 @@ impl<'a> PolicyCardOwner<'a> {
 
     pub async fn apply_policy_action(&self, request: &ConsoleRequest) -> Result<(), S3Error> {
         if request.form_field_or_empty("do") == "put-inline" && request.query_param_or_empty("inline").is_empty() {
-            Box::pin(self.check_name_is_free(request)).await?;
+            Box::pin(self.check_inline_policy_name_is_free(request)).await?;
         }
         let document = posted_policy_text(request);
         let (verb, mut params) = match request.form_field_or_empty("do") {

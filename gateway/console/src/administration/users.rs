@@ -10,8 +10,8 @@ use maud::html;
 use super::policy_cards::PolicyCardOwner;
 use super::{
     ENABLE_USER, action_button, delete_button_with_prompt, fetch_iam_page, is_admin_action_allowed, keys,
-    may_offer_iam_action, member_elements, next_page_link, render_breadcrumbs, render_iam_card, render_list_heading,
-    text_input,
+    may_offer_iam_action, member_elements, next_page_link, render_breadcrumbs, render_heading_with_create_form,
+    render_iam_card_unless_denied, text_input,
 };
 use crate::formatting::render_time;
 use crate::language::t;
@@ -21,7 +21,7 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
     let response = fetch_iam_page(request, "ListUsers", &[]).await?;
     let users = member_elements(&response, "Users");
     let content = html! {
-        (render_list_heading(request, "users", t("Users"), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
+        (render_heading_with_create_form(request, "users", t("Users"), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
             (text_input(request, t("Name"), "name"))
             @if request.gateway.own_buckets_setting() == OwnBucketsSetting::ByDefault {
                 p.hint { (t("A new user can create and use their own buckets. Attach policies to grant further access.")) }
@@ -67,7 +67,7 @@ pub(crate) async fn render_user_page(
     let groups = request.call_iam("ListGroupsForUser", &user).await;
     let user_lookup = request
         .gateway
-        .user_by_name(name)
+        .find_user_with_disabled_flag(name)
         .await
         .ok()
         .flatten()
@@ -77,7 +77,7 @@ pub(crate) async fn render_user_page(
         (render_breadcrumbs(&console_url("users", &[]), t("Users"), name))
         h1 { (name) @if is_disabled == Some(true) { " " span.badge.bad { (t("disabled")) } } }
         (keys) (policies)
-        (render_iam_card(t("Groups"), &groups, |response| html! {
+        (render_iam_card_unless_denied(t("Groups"), &groups, |response| html! {
             ul.entries { @for group in member_elements(response, "Groups") {
                 li { a href=(console_url("group", &[("name", group.child_text("GroupName"))])) { (group.child_text("GroupName")) } }
             } }

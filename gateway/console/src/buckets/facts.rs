@@ -59,7 +59,7 @@ pub(super) async fn collect_bucket_facts(request: &ConsoleRequest, buckets: &[&s
     for turn in 0..pending.len() + EXTRA_LISTINGS {
         let Some(&index) = pending.get(turn).filter(|_| Instant::now() < deadline) else { break };
         let (Some(bucket), Some(facts)) = (buckets.get(index), all_facts.get_mut(index)) else { break };
-        let listing = Box::pin(count_next_page(request, bucket, facts.count.clone().unwrap_or_default()));
+        let listing = Box::pin(list_next_page_into_count(request, bucket, facts.count.clone().unwrap_or_default()));
         if let Ok(Some(count)) = timeout_at(deadline, listing).await {
             pending.extend(count.is_partial().then_some(index));
             facts.count = Some(count);
@@ -69,7 +69,11 @@ pub(super) async fn collect_bucket_facts(request: &ConsoleRequest, buckets: &[&s
 }
 
 /// Adds one page of a listing to `count`.
-async fn count_next_page(request: &ConsoleRequest, bucket: &str, mut count: ObjectCount) -> Option<ObjectCount> {
+async fn list_next_page_into_count(
+    request: &ConsoleRequest,
+    bucket: &str,
+    mut count: ObjectCount,
+) -> Option<ObjectCount> {
     let call = S3Call::get(bucket, "").with_query("list-type", "2").with_query("encoding-type", "url");
     let call = if count.is_partial() { call.with_query("continuation-token", count.next) } else { call };
     let listing = request.call_s3_xml_unaudited(call).await.ok()?;

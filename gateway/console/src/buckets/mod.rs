@@ -55,7 +55,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             div.empty { p { (t("You do not have permission to list buckets. You can open a bucket by name.")) } }
         } @else if is_empty {
             div.empty { p { (t("There are no buckets yet.")) } p.hint { (t("A bucket holds your objects. Create your first bucket, then drop files into it.")) } }
-            (quick_start::render_quick_start(request))
+            (quick_start::render_quick_start_if_allowed(request))
         } @else {
             (table)
         }

@@ -129,8 +129,14 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
             if !new_key.is_empty() {
                 let source = ObjectAddress { bucket: &selection.bucket, key: &key };
                 let destination = ObjectAddress { bucket: dest_bucket, key: &new_key };
-                let result =
-                    Box::pin(copy_or_move_object(request, source, destination, action == "move", &mut upload)).await;
+                let result = Box::pin(copy_or_move_object_or_next_part(
+                    request,
+                    source,
+                    destination,
+                    action == "move",
+                    &mut upload,
+                ))
+                .await;
                 if result.is_err()
                     && let Some(failed) = upload.take()
                 {
@@ -183,7 +189,7 @@ fn skipped_page(selection: &ObjectSelection, action: &str, done_count: u64, skip
 }
 
 /// Checks, before the first change, that the destination is outside the selection and that no new name is taken. Names
-/// that [`ObjectSelection::for_each_object`] does not reach are protected by the condition on each write.
+/// that [`ObjectSelection::for_each_object_up_to_limit`] does not reach are protected by the condition on each write.
 async fn check_destination(
     request: &ConsoleRequest,
     selection: &ObjectSelection,
@@ -204,7 +210,7 @@ async fn check_destination(
         ObjectSelection { bucket: dest_bucket.to_owned(), folder: String::new(), keys, prefixes, view: String::new() };
     let mut existing = HashSet::new();
     let scanned = destination
-        .for_each_object(request, &mut |object| existing.extend([blake3::hash(object.key.as_bytes())]))
+        .for_each_object_up_to_limit(request, &mut |object| existing.extend([blake3::hash(object.key.as_bytes())]))
         .await;
     match scanned {
         Err(error) if error.code != Code::AccessDenied => return Err(error),
@@ -220,7 +226,7 @@ async fn check_destination(
             first_conflict.get_or_insert(new_key);
         }
     };
-    selection.for_each_object(request, &mut check).await?;
+    selection.for_each_object_up_to_limit(request, &mut check).await?;
     let Some(key) = first_conflict else { return Ok(()) };
     let message = tf(
         "The destination already exists for {count} of the objects. Nothing was changed.",
@@ -252,7 +258,7 @@ fn explain_stopped_copy(error: S3Error, key: &str) -> S3Error {
 }
 
 /// Copies or moves an object. If `upload` is set afterwards, the object is being copied in parts and more parts remain.
-async fn copy_or_move_object(
+async fn copy_or_move_object_or_next_part(
     request: &ConsoleRequest,
     source: ObjectAddress<'_>,
     destination: ObjectAddress<'_>,
@@ -276,7 +282,7 @@ async fn copy_or_move_object(
         *upload = Some(Box::pin(MultipartCopy::begin(request, source, destination, &head)).await?);
     }
     if let Some(open_upload) = upload.as_mut() {
-        if !Box::pin(open_upload.copy_next_part(request, bucket, destination, &head)).await? {
+        if !Box::pin(open_upload.copy_part_and_complete_if_last(request, bucket, destination, &head)).await? {
             return Ok(());
         }
         *upload = None;
@@ -309,7 +315,7 @@ pub(super) fn build_copy_call(
     version: &str,
     head: &HeaderMap,
 ) -> Result<S3Call, S3Error> {
-    with_copy_source(with_storage_headers(put, head), source, version, head)
+    with_copy_source(with_source_storage_headers(put, head), source, version, head)
 }
 
 /// Sets the source of a copy or part copy. The source must still have the ETag in `head`.
@@ -329,7 +335,7 @@ pub(super) fn with_copy_source(
 
 /// Copies the storage class, the KMS key and the website redirect from the source's headers `head` to `put`, because S3
 /// would otherwise reset them in a copy.
-pub(super) fn with_storage_headers(mut put: S3Call, head: &HeaderMap) -> S3Call {
+pub(super) fn with_source_storage_headers(mut put: S3Call, head: &HeaderMap) -> S3Call {
     let is_kms = header_text(head, encryption::SSE_HEADER) == "aws:kms";
     for (name, value) in head {
         if ["x-amz-storage-class", "x-amz-website-redirect-location"].contains(&name.as_str())
@@ -372,7 +378,7 @@ mod tests {
         );
         request.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);
 
-        let copied = cluster.pause_next_command();
+        let copied = cluster.pause_after_next_command();
         let rewrite = async {
             copied.wait().await;
             cluster.send("PUT", "/bucket/from", &[], "new").await.unwrap();

@@ -13,7 +13,7 @@ use cairn_gateway_protocol::xml::XmlDocument;
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 
-use super::copy::{ObjectAddress, header_text, with_copy_source, with_storage_headers};
+use super::copy::{ObjectAddress, header_text, with_copy_source, with_source_storage_headers};
 use super::metadata;
 use crate::ConsoleRequest;
 use crate::language::t;
@@ -64,7 +64,7 @@ impl MultipartCopy {
                 t("An object of this size cannot be copied with its annotations."),
             ));
         }
-        let mut create = with_storage_headers(
+        let mut create = with_source_storage_headers(
             S3Call::new(Method::POST, destination.bucket, destination.key).with_query("uploads", ""),
             head,
         );
@@ -104,7 +104,7 @@ impl MultipartCopy {
     /// # Errors
     /// `OperationAborted` if the source has changed since the first part; `PreconditionFailed` if the destination has
     /// been created meanwhile.
-    pub async fn copy_next_part(
+    pub async fn copy_part_and_complete_if_last(
         &mut self,
         request: &ConsoleRequest,
         bucket: &str,

@@ -66,7 +66,11 @@ fn decode_header_value(value: &HeaderValue) -> String {
     text.split(' ').map(word).collect::<Option<String>>().unwrap_or_else(|| text.to_string())
 }
 
-pub(super) async fn save_metadata(request: &ConsoleRequest, bucket: &str, key: &str) -> Result<(), S3Error> {
+pub(super) async fn replace_metadata_by_self_copy(
+    request: &ConsoleRequest,
+    bucket: &str,
+    key: &str,
+) -> Result<(), S3Error> {
     let head = request.call_s3(S3Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
     editor::check_stored_unchanged(request, &to_indented_xml(&metadata_to_document(&head)))?;
     let put = S3Call::new(Method::PUT, bucket, key).try_with_header("x-amz-metadata-directive", "REPLACE")?;

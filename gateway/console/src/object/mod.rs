@@ -299,7 +299,9 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
                 .await?;
             Ok(redirect_with("saved"))
         }
-        "metadata" => metadata::save_metadata(request, bucket, key).await.map(|()| redirect_with("saved")),
+        "metadata" => {
+            metadata::replace_metadata_by_self_copy(request, bucket, key).await.map(|()| redirect_with("saved"))
+        }
         "undelete" => Box::pin(undelete::undelete_object(request, bucket, key)).await,
         "restore" if !chosen_version.is_empty() => {
             history::restore_version(request, bucket, key, chosen_version).await.map(|()| redirect_with("restored"))
@@ -339,6 +341,6 @@ async fn presign_share_url(
     let query = if version.is_empty() { String::new() } else { format!("versionId={}", uri_encode(version)) };
     let headers = HeaderMap::from_iter([(header::HOST, request.host())]);
     let unsigned = RequestToSign { method: &Method::GET, raw_path: &path, raw_query: &query, headers: &headers };
-    let query = request.login.presign(&request.gateway, &unsigned, seconds).await?;
+    let query = request.login.build_presigned_query(&request.gateway, &unsigned, seconds).await?;
     Ok(format!("{}{path}?{query}", request.origin))
 }

@@ -18,7 +18,7 @@ pub(super) async fn undelete_object(request: &ConsoleRequest, bucket: &str, key:
     match entries.iter().position(|entry| entry.size.is_some()) {
         Some(0) => Err(timeline::exists_again_error(key)),
         Some(newest) => {
-            remove_delete_markers(request, bucket, &entries[..newest], &entries[newest]).await?;
+            restore_version_behind_markers(request, bucket, &entries[..newest], &entries[newest]).await?;
             Ok(FormOutcome::Redirect(console_url("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
         }
         None if entries.len() == MAX_SEARCHED_VERSIONS => Err(S3Error::with_message(
@@ -26,7 +26,7 @@ pub(super) async fn undelete_object(request: &ConsoleRequest, bucket: &str, key:
             t("This object has too many delete markers. Restore a version from the list instead."),
         )),
         None => {
-            let point = find_point_in_history(request, bucket, key).await?;
+            let point = find_newest_point_with_object(request, bucket, key).await?;
             Box::pin(timeline::undelete_from_history(request, bucket, &point)).await
         }
     }
@@ -47,7 +47,7 @@ async fn list_newest_versions(
 }
 
 /// Removes the `markers` that hide `target`, and checks that it has become the current version.
-async fn remove_delete_markers(
+async fn restore_version_behind_markers(
     request: &ConsoleRequest,
     bucket: &str,
     markers: &[ListedVersion],
@@ -71,7 +71,7 @@ async fn remove_delete_markers(
 }
 
 /// Returns the newest point in history that has the object.
-async fn find_point_in_history(request: &ConsoleRequest, bucket: &str, key: &str) -> Result<String, S3Error> {
+async fn find_newest_point_with_object(request: &ConsoleRequest, bucket: &str, key: &str) -> Result<String, S3Error> {
     let states = request.call_api(routes::previous(bucket).with_query("key", key)).await.map_err(|error| {
         let message = tf(
             "This object has no earlier version, and the bucket's history could not be read: {reason}",

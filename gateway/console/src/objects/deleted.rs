@@ -21,7 +21,7 @@ pub(super) async fn render_deleted_tab(
     folder: &str,
     prefix: &str,
 ) -> Result<Markup, S3Error> {
-    let markers = Box::pin(list_current_markers(request, bucket, prefix)).await;
+    let markers = Box::pin(list_current_delete_markers(request, bucket, prefix)).await;
     let history = Box::pin(list_deleted_in_history(request, bucket, prefix)).await;
     let (markers, mut history, partial_error) = match (markers, history) {
         (Ok(markers), Ok(history)) => (markers, history, None),
@@ -93,7 +93,7 @@ fn empty_deleted_keys() -> DeletedKeys {
 
 /// Lists current delete markers, and the folders that may contain more. They are filtered from a listing of all
 /// versions, so a page may be empty.
-async fn list_current_markers(
+async fn list_current_delete_markers(
     request: &ConsoleRequest,
     bucket: &str,
     prefix: &str,

@@ -42,7 +42,7 @@ pub fn routes() -> RouterBuilder {
         })
         .route(GET, "zip", async |request| transfer::zip_folder(&request).await)
         .route(POST, "zip", async |PostedForm(request)| transfer::zip_selection(&request).await)
-        .route(POST, "existing", async |PostedForm(request)| overwrite::check_existing_keys(&request).await)
+        .route(POST, "existing", async |PostedForm(request)| overwrite::respond_with_existing_keys(&request).await)
         .route(ANY_METHOD, "upload", async |request, head: request::Parts, body: Body| {
             transfer::forward_upload(&request, &head, body).await
         })

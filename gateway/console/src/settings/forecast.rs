@@ -62,7 +62,8 @@ pub(super) async fn forecast_lifecycle(
     let calendars = [0, FORECAST_DAYS].map(|days| LifecycleClock { now_ms: now_ms() + days * DAY_MS, day_ms: DAY_MS });
     let mut forecast = LifecycleForecast::default();
     if rules.iter().any(|rule| rule.abort_after_days.is_some()) {
-        forecast.is_partial = forecast.count_aborted_uploads(request, bucket, rules, calendars).await.unwrap_or(true);
+        forecast.is_partial =
+            forecast.tally_first_page_of_due_aborts(request, bucket, rules, calendars).await.unwrap_or(true);
     }
     let Some(prefix) = common_rule_prefix(rules) else { return Ok(forecast) };
     let access =
@@ -86,12 +87,12 @@ pub(super) async fn forecast_lifecycle(
         for entry in entries {
             let VersionEntry::Version { key, record, is_latest } = entry else { continue };
             if let Some(previous) = pending.replace((key, record, is_latest)) {
-                forecast.count_version(request, bucket, &mut evaluators, previous, is_latest).await;
+                forecast.tally_due_actions_for_version(request, bucket, &mut evaluators, previous, is_latest).await;
             }
         }
         if !more {
             if let Some(last) = pending {
-                forecast.count_version(request, bucket, &mut evaluators, last, true).await;
+                forecast.tally_due_actions_for_version(request, bucket, &mut evaluators, last, true).await;
             }
             return Ok(forecast);
         }
@@ -102,7 +103,7 @@ pub(super) async fn forecast_lifecycle(
 impl LifecycleForecast {
     /// Counts the uploads that the rules would abort, in the first page of uploads only. Returns whether there are more
     /// pages.
-    async fn count_aborted_uploads(
+    async fn tally_first_page_of_due_aborts(
         &mut self,
         request: &ConsoleRequest,
         bucket: &str,
@@ -129,7 +130,7 @@ impl LifecycleForecast {
         Ok(more)
     }
 
-    async fn count_version(
+    async fn tally_due_actions_for_version(
         &mut self,
         request: &ConsoleRequest,
         bucket: &str,
@@ -142,7 +143,7 @@ impl LifecycleForecast {
         let due = evaluators.each_mut().map(|evaluator| {
             (
                 evaluator.due_transitions(&key, &record, is_latest),
-                evaluator.evaluate_next(&key, &record, is_latest, is_last),
+                evaluator.advance_and_find_due_expiration(&key, &record, is_latest, is_last),
             )
         });
         let needs_tags = due.iter().any(|(classes, expiry)| {

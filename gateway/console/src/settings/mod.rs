@@ -54,7 +54,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
     let name = request.query_param_or_empty("of");
     if request.form_field_or_empty("do") == "save"
         && !confirm::is_confirmed(request)
-        && let Some(confirmation) = Box::pin(confirmation_before_saving(request, bucket, name)).await?
+        && let Some(confirmation) = Box::pin(confirmation_if_save_destructive(request, bucket, name)).await?
     {
         return Ok(confirmation);
     }
@@ -69,7 +69,9 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
         ("public", "save") => Box::pin(public_read::save_public_read(request, bucket)).await?,
         ("quota", "save") => Box::pin(quota::store_quota(request, bucket, quota::parse_posted_quota(request)?)).await?,
         ("storage", "save") => Box::pin(storage::save_storage_rules(request, bucket)).await?,
-        (_, "save") => id = Box::pin(XmlSettingForm::find_by_name(name)?.save(request, bucket)).await?,
+        (_, "save") => {
+            id = Box::pin(XmlSettingForm::find_by_name(name)?.save_or_delete_posted(request, bucket)).await?
+        }
         (_, "remove") if XmlSettingForm::find_by_name(name)?.kind != SettingKind::Permanent => {
             let setting = XmlSettingForm::find_by_name(name)?;
             let stored = setting.load_stored(request, bucket, request.query_param_or_empty("id")).await?;
@@ -83,7 +85,7 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
 }
 
 /// Returns a confirmation page if saving the posted form would remove a whole configuration, or expire objects.
-async fn confirmation_before_saving(
+async fn confirmation_if_save_destructive(
     request: &ConsoleRequest,
     bucket: &str,
     name: &str,
@@ -109,7 +111,7 @@ async fn confirmation_before_saving(
         Err(_) => {
             name == "policy"
                 && request.form_field_or_empty("policy").trim().is_empty()
-                && !policy::load_policy_text(request, bucket).await?.is_empty()
+                && !policy::load_pretty_policy_or_empty(request, bucket).await?.is_empty()
         }
     };
     let warning = html! { p { (t("The form is empty, so saving it removes the whole configuration.")) } };
@@ -147,7 +149,7 @@ fn submit_buttons(has_preview: bool) -> Markup {
 }
 
 async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<ConsolePage, S3Error> {
-    let limits = quota::load_quota_usage(request, bucket)
+    let limits = quota::load_usage_if_quota_is_set(request, bucket)
         .await
         .map(|usage| summary::summarize_quota(usage.unwrap_or_default().quota));
     let exposure = Box::pin(fetch_public_access_state(request, bucket)).await;
@@ -156,7 +158,7 @@ async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<Conso
             "public",
             public_read::TITLE,
             public_read::HELP,
-            public_read::is_public_read_on(request, bucket)
+            public_read::fetch_is_public_read_on(request, bucket)
                 .await
                 .map(|is_on| summary::summarize_public_read(is_on, exposure)),
         ),
@@ -164,7 +166,7 @@ async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<Conso
             "policy",
             policy::TITLE,
             policy::HELP,
-            policy::load_policy_text(request, bucket).await.map(|text| summary::summarize_policy(&text)),
+            policy::load_pretty_policy_or_empty(request, bucket).await.map(|text| summary::summarize_policy(&text)),
         ),
         ("quota", quota::TITLE, quota::HELP, limits),
         ("storage", storage::TITLE, storage::HELP, storage::load_summary(request, bucket).await),
@@ -300,7 +302,7 @@ impl XmlSettingForm {
     }
 
     /// Stores the posted configuration, and returns its ID if it has one.
-    async fn save(&self, request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
+    async fn save_or_delete_posted(&self, request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
         let editor::PostedDocument { mut document, is_filled } =
             editor::parse_posted_document(self.fields, self.root_element, &request.form)?;
         let id = document.child_text("Id").to_owned();
@@ -314,7 +316,11 @@ impl XmlSettingForm {
             editor::check_stored_unchanged(request, &to_indented_xml(&stored))?;
         }
         if self.name == "replication" && !request.form.has("xml") {
-            replication::from_form_document(&mut document, &stored, &replication_targets(request, bucket))?;
+            replication::convert_form_to_replication_xml(
+                &mut document,
+                &stored,
+                &replication_targets(request, bucket),
+            )?;
         }
         if self.name == "tagging"
             && Self::find_by_name("abac")?.fetch_is_configured(request, bucket).await.unwrap_or(false)

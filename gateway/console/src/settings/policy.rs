@@ -43,7 +43,7 @@ pub(super) fn policy_call(method: Method, bucket: &str) -> S3Call {
 
 /// Returns the stored policy, or an empty string. A one-line policy is pretty-printed if it stays within the size
 /// limit.
-pub(super) async fn load_policy_text(request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
+pub(super) async fn load_pretty_policy_or_empty(request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
     let body = match request.call_s3(policy_call(Method::GET, bucket)).await {
         Err(error) if error.code == Code::NoSuchBucketPolicy => return Ok(String::new()),
         result => axum::body::to_bytes(result?.into_body(), 1 << 20).await.map_err(|_| Code::InternalError)?,
@@ -58,7 +58,7 @@ fn posted_draft(request: &ConsoleRequest) -> Option<String> {
 }
 
 pub(super) async fn save_or_delete_policy(request: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
-    editor::check_stored_unchanged(request, &load_policy_text(request, bucket).await?)?;
+    editor::check_stored_unchanged(request, &load_pretty_policy_or_empty(request, bucket).await?)?;
     let text = posted_draft(request).ok_or(Code::InvalidArgument)?;
     let call = if text.is_empty() {
         policy_call(Method::DELETE, bucket)
@@ -69,7 +69,7 @@ pub(super) async fn save_or_delete_policy(request: &ConsoleRequest, bucket: &str
 }
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-    let stored = load_policy_text(request, bucket).await?;
+    let stored = load_pretty_policy_or_empty(request, bucket).await?;
     let text = posted_draft(request).unwrap_or_else(|| stored.clone());
     let key = Some(request.form_field_or_empty("key"))
         .filter(|key| (1..=1_024).contains(&key.len()))
@@ -179,7 +179,8 @@ async fn load_principals_to_preview(
     for arn in arns {
         let stand_in = CallerIdentity::for_simulation(arn);
         let may_simulate = listing.is_some() && is_allowed("iam:SimulatePrincipalPolicy", arn);
-        let real_user = if may_simulate { request.gateway.user_by_name(&stand_in.name).await? } else { None };
+        let real_user =
+            if may_simulate { request.gateway.find_user_with_disabled_flag(&stand_in.name).await? } else { None };
         preview_principals.push(match real_user.filter(|(user, _)| user.arn() == arn) {
             Some((user, false)) => (stand_in.name, user),
             Some((user, true)) => (tf("{name}, once enabled", &[("name", &stand_in.name)]), user),

@@ -18,11 +18,11 @@ pub(super) const HELP: &str =
     msg("Lets anyone download this bucket's objects without credentials. It does not allow listing or writing.");
 
 async fn load_policy(request: &ConsoleRequest, bucket: &str) -> Result<Option<String>, S3Error> {
-    Ok(Some(policy::load_policy_text(request, bucket).await?).filter(|text| !text.is_empty()))
+    Ok(Some(policy::load_pretty_policy_or_empty(request, bucket).await?).filter(|text| !text.is_empty()))
 }
 
 /// Returns whether the switch is on.
-pub(super) async fn is_public_read_on(request: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
+pub(super) async fn fetch_is_public_read_on(request: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
     public_read::has_public_read(load_policy(request, bucket).await?.as_deref(), bucket)
         .map_err(|_| Code::MalformedPolicy.into())
 }
@@ -47,7 +47,8 @@ pub(super) async fn save_public_read(request: &ConsoleRequest, bucket: &str) -> 
         "off" => false,
         _ => return Err(Code::InvalidArgument.into()),
     };
-    let new = public_read::set_public_read(old.as_deref(), bucket, should_enable).map_err(|_| Code::MalformedPolicy)?;
+    let new = public_read::policy_with_public_read_set(old.as_deref(), bucket, should_enable)
+        .map_err(|_| Code::MalformedPolicy)?;
     if new == old {
         return Ok(());
     }
@@ -62,7 +63,7 @@ pub(super) async fn save_public_read(request: &ConsoleRequest, bucket: &str) -> 
 }
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-    let is_on = is_public_read_on(request, bucket).await?;
+    let is_on = fetch_is_public_read_on(request, bucket).await?;
     let exposure = fetch_public_access_state(request, bucket).await;
     let obstacle = explain_blocking_setting(request, bucket, is_on).await;
     let may_change = request.authorize_call(policy::policy_call(Method::PUT, bucket)).await.is_ok();

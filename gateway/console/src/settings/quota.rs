@@ -23,9 +23,12 @@ pub fn may_set_quota(request: &ConsoleRequest) -> bool {
 }
 
 /// Returns the bucket's quota and usage, or `None` if it has no quota.
-pub async fn load_quota_usage(request: &ConsoleRequest, bucket: &str) -> Result<Option<BucketUsage>, S3Error> {
+pub async fn load_usage_if_quota_is_set(
+    request: &ConsoleRequest,
+    bucket: &str,
+) -> Result<Option<BucketUsage>, S3Error> {
     let pass = authorize_admin_action(request, &request.unaudited_request(), "GetBucketQuota")?;
-    Box::pin(quota::load_bucket_usage(request.gateway.client(pass), bucket)).await
+    Box::pin(quota::load_usage_if_bucket_has_quota(request.gateway.client(pass), bucket)).await
 }
 
 pub async fn store_quota(request: &ConsoleRequest, bucket: &str, new_quota: Option<Quota>) -> Result<(), S3Error> {
@@ -76,7 +79,7 @@ pub fn render_quota_fields(request: &ConsoleRequest, stored: Quota) -> Markup {
 }
 
 pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-    let stored = load_quota_usage(request, bucket).await?.unwrap_or_default().quota;
+    let stored = load_usage_if_quota_is_set(request, bucket).await?.unwrap_or_default().quota;
     Ok(form::render_post_form(
         &current_page_url(request),
         "card",

@@ -25,7 +25,7 @@ pub(super) fn render_controls(
         @if targets.is_empty() {
             p.notice { (t("This bucket may not use any replication target. Ask the operator to configure one.")) }
         }
-        (editor::render_editor_for(fields, stored, to_form_document(stored, targets), targets, draft))
+        (editor::render_editor_for_converted(fields, stored, to_form_document(stored, targets), targets, draft))
     }
 }
 
@@ -33,16 +33,16 @@ fn to_form_document(stored: &XmlElement, targets: &[&str]) -> XmlElement {
     let mut document = stored.clone();
     for rule in children_named_mut(&mut document, "Rule") {
         if rule.child_text("CairnPaused") == "true" {
-            set_child_text(rule, "Status", "Enabled");
+            set_or_remove_child_text(rule, "Status", "Enabled");
         }
         // The form omits this switch when it is off, which means the same.
         rule.children
             .retain(|child| child.name != "ExistingObjectReplication" || child.child_text("Status") == "Enabled");
         for destination in children_named_mut(rule, "Destination") {
             let (target, bucket) = target_and_bucket(destination, targets);
-            set_child_text(destination, "Account", "");
-            set_child_text(destination, "Target", &target);
-            set_child_text(destination, "Bucket", &bucket);
+            set_or_remove_child_text(destination, "Account", "");
+            set_or_remove_child_text(destination, "Target", &target);
+            set_or_remove_child_text(destination, "Bucket", &bucket);
         }
     }
     document
@@ -53,7 +53,7 @@ fn to_form_document(stored: &XmlElement, targets: &[&str]) -> XmlElement {
 ///
 /// # Errors
 /// `InvalidArgument` if a rule lacks its target or bucket, or is both paused and disabled.
-pub(super) fn from_form_document(
+pub(super) fn convert_form_to_replication_xml(
     document: &mut XmlElement,
     stored: &XmlElement,
     targets: &[&str],
@@ -63,7 +63,7 @@ pub(super) fn from_form_document(
             if rule.child_text("Status") == "Disabled" {
                 return Err(invalid_argument(t("A rule can be paused or disabled, but not both.")));
             }
-            set_child_text(rule, "Status", "Disabled");
+            set_or_remove_child_text(rule, "Status", "Disabled");
         }
         let previous =
             stored.children_named("Rule").find(|previous| previous.child_text("ID") == rule.child_text("ID"));
@@ -71,17 +71,17 @@ pub(super) fn from_form_document(
         let incomplete = || invalid_argument(t("Choose a target and enter a destination bucket for each rule."));
         let destination = children_named_mut(rule, "Destination").next().ok_or_else(incomplete)?;
         let chosen = (destination.child_text("Target").to_owned(), destination.child_text("Bucket").trim().to_owned());
-        set_child_text(destination, "Target", "");
+        set_or_remove_child_text(destination, "Target", "");
         match (chosen.0.as_str(), chosen.1.as_str(), previous) {
             ("", arn, _) if arn.starts_with("arn:") => {}
             ("", ..) | (_, "", _) => return Err(incomplete()),
             // Keep the spelling of an unchanged destination, which tools such as Terraform compare with their own.
             (.., Some(previous)) if target_and_bucket(previous, targets) == chosen => {
-                set_child_text(destination, "Bucket", previous.child_text("Bucket"));
-                set_child_text(destination, "Account", previous.child_text("Account"));
+                set_or_remove_child_text(destination, "Bucket", previous.child_text("Bucket"));
+                set_or_remove_child_text(destination, "Account", previous.child_text("Account"));
             }
             (target, bucket, _) => {
-                set_child_text(destination, "Bucket", &format!("{CAIRN_ARN_PREFIX}{target}:{bucket}"))
+                set_or_remove_child_text(destination, "Bucket", &format!("{CAIRN_ARN_PREFIX}{target}:{bucket}"))
             }
         }
     }
@@ -109,7 +109,7 @@ fn children_named_mut<'a>(parent: &'a mut XmlElement, name: &'a str) -> impl Ite
 }
 
 /// Replaces the child `name`, or removes it if `text` is empty.
-fn set_child_text(parent: &mut XmlElement, name: &str, text: &str) {
+fn set_or_remove_child_text(parent: &mut XmlElement, name: &str, text: &str) {
     parent.children.retain(|child| child.name != name);
     if !text.is_empty() {
         editor::insert_at_path(parent, name, XmlElement { text: text.to_owned(), ..XmlElement::default() });

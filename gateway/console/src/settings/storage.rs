@@ -49,7 +49,7 @@ pub(super) async fn load_summary(request: &ConsoleRequest, bucket: &str) -> Resu
         let compression = format!("{} {}", t("Compression"), default.compression);
         SettingSummary { state: t("Cluster default"), values: vec![dedup, compression] }
     } else {
-        SettingSummary::set_if_any(rules.rules().iter().map(describe).collect())
+        SettingSummary::from_values_or_not_set(rules.rules().iter().map(describe).collect())
     })
 }
 

@@ -31,7 +31,7 @@ impl SettingSummary {
     }
 
     /// Summarizes a setting that turns no feature on, such as tags.
-    pub fn set_if_any(values: Vec<String>) -> Self {
+    pub fn from_values_or_not_set(values: Vec<String>) -> Self {
         Self { state: if values.is_empty() { t("Not set") } else { t("Set") }, values }
     }
 
@@ -65,7 +65,7 @@ pub(super) fn summarize_policy(text: &str) -> SettingSummary {
     let policy: Value = serde_json::from_str(text).unwrap_or_default();
     let count = policy.get("Statement").map(|statements| statements.as_array().map_or(1, Vec::len));
     let statements = count.map(|count| tn("{count} statement", "{count} statements", count as u64));
-    SettingSummary::set_if_any(statements.into_iter().collect())
+    SettingSummary::from_values_or_not_set(statements.into_iter().collect())
 }
 
 pub(super) fn summarize_quota(quota: Quota) -> SettingSummary {
@@ -93,7 +93,9 @@ pub(super) fn summarize_document(name: &str, root: &str, document: &XmlElement) 
             SettingSummary { state: t("Partly on"), values }
         }
         "acl" if values.is_empty() => SettingSummary { state: t("Owner only"), values },
-        "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => SettingSummary::set_if_any(values),
+        "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => {
+            SettingSummary::from_values_or_not_set(values)
+        }
         _ => SettingSummary::on_if_any(values),
     }
 }
@@ -111,7 +113,7 @@ fn summary_values(name: &str, root: &str, document: &XmlElement) -> Vec<String> 
         "object-lock" => describe_each("Rule/DefaultRetention", describe_retention),
         "replication" => describe_each("Rule", |rule| {
             let arn = rule.child("Destination").map_or("", |destination| destination.child_text("Bucket"));
-            mark_if_inactive(rule, format!("→ {}", arn.rsplit(':').next().unwrap_or(arn)))
+            prefix_label_if_inactive(rule, format!("→ {}", arn.rsplit(':').next().unwrap_or(arn)))
         }),
         "encryption" => {
             let mut values = texts(&["Rule/*/SSEAlgorithm", "Rule/*/KMSMasterKeyID"]);
@@ -160,14 +162,14 @@ fn describe_lifecycle_rule(rule: &XmlElement) -> String {
         Some(count) => tf("{name}: deletes after {length}", &[("name", &name), ("length", &format_days(count))]),
         None => name.to_owned(),
     };
-    mark_if_inactive(rule, text)
+    prefix_label_if_inactive(rule, text)
 }
 
 fn is_active(rule: &XmlElement) -> bool {
     rule.child_text("Status") == "Enabled" && rule.child_text("CairnPaused") != "true"
 }
 
-fn mark_if_inactive(rule: &XmlElement, text: String) -> String {
+fn prefix_label_if_inactive(rule: &XmlElement, text: String) -> String {
     if is_active(rule) { text } else { format!("({}) {text}", t("inactive")) }
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn render_changes_page(
     point: &str,
 ) -> Result<ConsolePage, S3Error> {
     let title = tf("Changes since {point}", &[("point", &point_label(point))]);
-    let Some(scope) = RestoreScope::resolve(request, bucket, point).await? else {
+    let Some(scope) = RestoreScope::resolve_unless_ambiguous(request, bucket, point).await? else {
         let content = html! {
             (render_bucket_tabs(bucket, "", "history"))
             h1 { (title) }

@@ -38,7 +38,7 @@ pub(super) async fn run_restore_step(
         ));
     }
     let undo = html! { @if let Some(undo) = &step.undo { (undo_link(bucket, &scope, undo)) } };
-    Ok(record_and_show_incomplete(request, bucket, failed, failures, &undo))
+    Ok(audit_and_show_failures(request, bucket, failed, failures, &undo))
 }
 
 pub(super) fn undo_link(bucket: &str, scope: &RestoreScope, snapshot: &str) -> Markup {
@@ -63,7 +63,7 @@ pub(crate) async fn undelete_from_history(
     };
     let step = request.call_api(routes::restore(bucket, &body)).await?;
     if !step.failures.is_empty() {
-        return Ok(record_and_show_incomplete(request, bucket, 1, &step.failures, &html! {}));
+        return Ok(audit_and_show_failures(request, bucket, 1, &step.failures, &html! {}));
     }
     if step.changes.is_empty() {
         request.call_api(routes::previous(bucket).with_query("key", key)).await?.current.ok_or(Code::NoSuchKey)?;
@@ -85,7 +85,7 @@ pub(super) async fn run_fork_step(request: &ConsoleRequest, bucket: &str) -> Res
     Ok(match &step.failures[..] {
         [] if step.done => FormOutcome::Redirect(console_url("objects", &[("bucket", name), ("done", "made")])),
         [] => progress_page(request, step.copied, &[], &hidden_input("name", name)),
-        failures => record_and_show_incomplete(request, bucket, failures.len() as u64, failures, &html! {}),
+        failures => audit_and_show_failures(request, bucket, failures.len() as u64, failures, &html! {}),
     })
 }
 
@@ -116,7 +116,7 @@ pub(super) fn progress_page(
     FormOutcome::ShowPage(ConsolePage { title: title.to_owned(), content })
 }
 
-fn record_and_show_incomplete(
+fn audit_and_show_failures(
     request: &ConsoleRequest,
     bucket: &str,
     failed: u64,

@@ -31,7 +31,11 @@ impl RestoreScope {
     }
 
     /// Resolves a typed path against the bucket now and at `point`. Returns `None` if it is both an object and a folder.
-    pub async fn resolve(request: &ConsoleRequest, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
+    pub async fn resolve_unless_ambiguous(
+        request: &ConsoleRequest,
+        bucket: &str,
+        point: &str,
+    ) -> Result<Option<Self>, S3Error> {
         if let Ok(scope) = Self::from_query(request) {
             return Ok(Some(scope));
         }

@@ -156,14 +156,14 @@ impl AuditLog {
         trusted_proxies: &[IpNetwork],
     ) -> AuditTrail {
         if self.0.is_some() {
-            self.begin_traced_trail(request_id, peer, headers, trusted_proxies)
+            self.begin_trail_even_without_log(request_id, peer, headers, trusted_proxies)
         } else {
             AuditTrail::default()
         }
     }
 
     /// Like [`Self::begin_trail`], but the trail collects facts even if there is no audit log.
-    pub fn begin_traced_trail(
+    pub fn begin_trail_even_without_log(
         &self,
         request_id: &str,
         peer: Option<RemotePeer>,
@@ -184,7 +184,7 @@ impl AuditLogState {
         let queue = Arc::new(SinkQueue::new(name));
         self.queues.push(queue.clone());
         let delivery = Arc::new(tokio::sync::Mutex::new(SinkDelivery { queue, sink, lines: VecDeque::new() }));
-        self.tasks.lock().spawn(tasks::AUDIT.run(delivery, deliver_lines));
+        self.tasks.lock().spawn(tasks::AUDIT.run(delivery, run_sink_delivery_loop));
     }
 
     fn push_line(&self, line: Bytes) {
@@ -204,7 +204,7 @@ struct SinkDelivery<S> {
 }
 
 /// Delivers queued lines to a sink, with retries, until the queue is closed and empty.
-async fn deliver_lines<S: AuditSink>(delivery: Arc<tokio::sync::Mutex<SinkDelivery<S>>>) {
+async fn run_sink_delivery_loop<S: AuditSink>(delivery: Arc<tokio::sync::Mutex<SinkDelivery<S>>>) {
     let SinkDelivery { queue, sink, lines } = &mut *delivery.lock().await;
     while !lines.is_empty() || queue.wait_for_batch(MAX_BATCH_LEN, S::LINGER).await {
         if lines.is_empty() {

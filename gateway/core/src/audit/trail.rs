@@ -277,7 +277,7 @@ impl AuditTrail {
 
     /// Makes this trail, and later clones of it, collect the facts that access logs need. Returns the shared notes.
     #[inline]
-    pub fn collect_access_log_notes(&mut self) -> Arc<Mutex<AccessLogNotes>> {
+    pub fn enable_access_log_notes(&mut self) -> Arc<Mutex<AccessLogNotes>> {
         self.access_log_notes.get_or_insert_default().clone()
     }
 

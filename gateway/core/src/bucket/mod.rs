@@ -130,7 +130,7 @@ impl Bucket {
         let is_public = policy.as_ref().is_some_and(is_policy_public);
         let owner = entry.owner.to_string();
         let ownership = ObjectOwnership::decode(setting_value(BucketSetting::OwnershipControls));
-        let acl = Acl::decode_or_owner_only(setting_value(BucketSetting::Acl), entry.owner);
+        let acl = Acl::decode_or_owner_only_if_absent(setting_value(BucketSetting::Acl), entry.owner);
         let versioning = setting_value(BucketSetting::Versioning)
             .and_then(|value| Versioning::from_setting(value))
             .unwrap_or_default();
@@ -213,7 +213,7 @@ impl Bucket {
     ///
     /// # Errors
     /// `AccessDenied` for a public ACL if those are blocked.
-    pub fn check_stored_acl(&self, acl: &Acl) -> Result<(), S3Error> {
+    pub fn check_stored_acl_not_blocked(&self, acl: &Acl) -> Result<(), S3Error> {
         match self.ownership.enables_acls() {
             true => self.check_acl_may_be_set(&RequestedAcl::Grants(acl.clone())),
             false => Ok(()),

@@ -29,7 +29,7 @@ pub fn insert_encryption_headers(headers: &mut HeaderMap, attributes: &ObjectAtt
 }
 
 /// Reconstructs the encryption headers that a multipart upload was created with, for policy evaluation.
-pub fn original_request_headers(attributes: &ObjectAttributes) -> HeaderMap {
+pub fn rebuild_encryption_headers(attributes: &ObjectAttributes) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Ok(Some(StoredEncryption { by, client_choice, .. })) = StoredEncryption::from_attributes(attributes) else {
         return headers;

@@ -10,7 +10,7 @@ pub mod stored;
 mod token;
 
 pub use self::default::{BucketEncryption, DefaultEncryptionKind};
-pub use self::headers::{insert_encryption_headers, original_request_headers};
+pub use self::headers::{insert_encryption_headers, rebuild_encryption_headers};
 pub use self::named::KmsKeys;
 pub use self::requested::{
     BUCKET_KEY_HEADER, KMS_CONTEXT_HEADER, KMS_KEY_ID_HEADER, SSE_C_ALGORITHM_HEADER, SSE_HEADER,

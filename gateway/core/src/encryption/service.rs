@@ -120,14 +120,18 @@ impl KeyService {
     /// # Errors
     /// `KMS.NotFoundException` and the other KMS codes; `AccessDenied` if the service denies access;
     /// `ServiceUnavailable`.
-    pub async fn generate_key(&self, key_id: &str, bucket: Option<BucketId>) -> Result<SealingKey, S3Error> {
+    pub async fn generate_or_reuse_sealing_key(
+        &self,
+        key_id: &str,
+        bucket: Option<BucketId>,
+    ) -> Result<SealingKey, S3Error> {
         let cache_key = bucket.map(|bucket| format!("{bucket} {}", kms_key_name(key_id)));
         if let Some(cached) = cache_key.as_ref().and_then(|cache_key| self.generated_keys.get_unexpired(cache_key)) {
             return Ok(cached);
         }
-        let sealer = self.request_key(key_id, None).await?;
+        let sealer = self.request_new_or_unwrapped_key(key_id, None).await?;
         if !sealer.wrapped.as_ref().is_some_and(|wrapped| (1..=MAX_WRAPPED_LEN).contains(&wrapped.len())) {
-            return Err(key_service_unavailable("the response has no valid wrapped key"));
+            return Err(log_key_service_unavailable("the response has no valid wrapped key"));
         }
         if let Some(cache_key) = cache_key {
             self.generated_keys.insert(&cache_key, sealer.clone(), BUCKET_KEY_TTL);
@@ -135,13 +139,13 @@ impl KeyService {
         Ok(sealer)
     }
 
-    /// Unwraps a key returned by [`Self::generate_key`]. Fails with the same errors.
+    /// Unwraps a key returned by [`Self::generate_or_reuse_sealing_key`]. Fails with the same errors.
     pub async fn unwrap_key(&self, key_id: &str, wrapped: &str, is_bucket_key: bool) -> Result<Keyring, S3Error> {
         let cache_key = format!("{} {wrapped}", kms_key_name(key_id));
         if let Some(cached) = self.unwrapped_keys.get_unexpired(&cache_key) {
             return Ok(cached);
         }
-        let keyring = self.request_key(key_id, Some(wrapped)).await?.keyring;
+        let keyring = self.request_new_or_unwrapped_key(key_id, Some(wrapped)).await?.keyring;
         if is_bucket_key {
             self.unwrapped_keys.insert(&cache_key, keyring.clone(), BUCKET_KEY_TTL);
         }
@@ -149,7 +153,7 @@ impl KeyService {
     }
 
     /// Has the service unwrap `wrapped`, or generate a key if it is `None`.
-    async fn request_key(&self, key_id: &str, wrapped: Option<&str>) -> Result<SealingKey, S3Error> {
+    async fn request_new_or_unwrapped_key(&self, key_id: &str, wrapped: Option<&str>) -> Result<SealingKey, S3Error> {
         let name = Some(kms_key_name(key_id))
             .filter(|name| is_safe_path_segment(name))
             .ok_or_else(|| kms_key_not_found(key_id))?;
@@ -168,9 +172,9 @@ impl KeyService {
             self.server
                 .post_to_path(&format!("{action}/{name}"), headers, body.to_string().into())
                 .await
-                .map_err(key_service_unavailable)
+                .map_err(log_key_service_unavailable)
         };
-        let (status, body) = timeout(REQUEST_TIMEOUT, request).await.map_err(key_service_unavailable)??;
+        let (status, body) = timeout(REQUEST_TIMEOUT, request).await.map_err(log_key_service_unavailable)??;
         let KeyServiceResponse { data, mut errors, key, message } =
             serde_json::from_slice(&Zeroizing::new(body)).unwrap_or_default();
         let data = data.unwrap_or(key);
@@ -178,17 +182,17 @@ impl KeyService {
         if status != StatusCode::OK {
             let errors = errors.join("; ");
             let Some(error) = to_client_error(status, &errors, key_id) else {
-                return Err(key_service_unavailable(format_args!("{status} {errors:?}")));
+                return Err(log_key_service_unavailable(format_args!("{status} {errors:?}")));
             };
             tracing::warn!(key = name, %status, errors, "key service rejected the request for a key");
             return Err(error);
         }
         let secret = Zeroizing::new(BASE64_STANDARD.decode(Zeroizing::new(data.plaintext)).unwrap_or_default());
         if secret.len() != 32 {
-            return Err(key_service_unavailable("the response has no valid plaintext key"));
+            return Err(log_key_service_unavailable("the response has no valid plaintext key"));
         }
         Ok(SealingKey {
-            keyring: Keyring::from_raw_keys([&secret[..]]).map_err(key_service_unavailable)?,
+            keyring: Keyring::from_raw_keys([&secret[..]]).map_err(log_key_service_unavailable)?,
             wrapped: data.ciphertext,
         })
     }
@@ -228,7 +232,7 @@ fn is_safe_path_segment(name: &str) -> bool {
     is_plain && name.len() <= 128 && name.starts_with(is_word) && name.ends_with(is_word)
 }
 
-pub(super) fn key_service_unavailable(error: impl std::fmt::Display) -> S3Error {
+pub(super) fn log_key_service_unavailable(error: impl std::fmt::Display) -> S3Error {
     tracing::error!(%error, "failed to get a key from the key service");
     S3Error::with_message(Code::ServiceUnavailable, "The key service is not available.")
 }

@@ -56,7 +56,7 @@ impl From<Keyring> for SealingKey {
 
 impl SealingKey {
     pub fn seal_data_key(&self, key_kind: &SealingKeyKind, data_key: &DataKey) -> Result<Bytes, S3Error> {
-        Ok(self.keyring.seal(&key_kind.associated_data(), data_key.secret()).map_err(key_unavailable_error)?.into())
+        Ok(self.keyring.seal(&key_kind.associated_data(), data_key.secret()).map_err(log_key_unavailable)?.into())
     }
 }
 
@@ -116,7 +116,7 @@ impl StoredEncryption {
                 Code::InvalidRequest,
                 "The provided encryption parameters did not match the ones used originally.",
             ),
-            _ => key_unavailable_error(error),
+            _ => log_key_unavailable(error),
         })?;
         let secret =
             <[u8; 32]>::try_from(&**secret).map_err(|_| log_internal_error("stored data key has the wrong length"))?;
@@ -126,7 +126,7 @@ impl StoredEncryption {
 
 impl SealingKeyKind {
     /// Whether one key from the key service covers many objects.
-    pub fn is_bucket_key(&self) -> bool {
+    pub fn uses_kms_bucket_key(&self) -> bool {
         matches!(self, Self::Named { bucket_key: true, .. })
     }
 
@@ -157,7 +157,7 @@ pub fn log_internal_error(message: &'static str) -> S3Error {
 }
 
 /// Logs that an encryption key is missing or unusable, and returns `ServiceUnavailable`.
-pub fn key_unavailable_error(error: SealError) -> S3Error {
+pub fn log_key_unavailable(error: SealError) -> S3Error {
     tracing::error!(%error, "failed to unseal or seal an object encryption key");
     record_failure_cause(format_args!("{error}"));
     Code::ServiceUnavailable.into()

@@ -8,7 +8,7 @@ use cairn_storage_base::runtime;
 use http::HeaderValue;
 use tokio::sync::Mutex;
 
-use super::service::key_service_unavailable;
+use super::service::log_key_service_unavailable;
 use crate::cache::ExpiringCache;
 
 /// How long a token is used before it is fetched again.
@@ -36,10 +36,10 @@ impl VaultTokenCache {
         }
         let fetch = self.fetch.clone();
         let (token, _guard) =
-            runtime::spawn_blocking(move || (fetch(), guard)).await.map_err(key_service_unavailable)?;
-        let token = token.map_err(key_service_unavailable)?;
+            runtime::spawn_blocking(move || (fetch(), guard)).await.map_err(log_key_service_unavailable)?;
+        let token = token.map_err(log_key_service_unavailable)?;
         let mut token = HeaderValue::from_str(token.trim())
-            .map_err(|_| key_service_unavailable("the Vault token is not a valid header value"))?;
+            .map_err(|_| log_key_service_unavailable("the Vault token is not a valid header value"))?;
         token.set_sensitive(true);
         self.cached.insert("", token.clone(), TOKEN_TTL);
         Ok(token)

@@ -48,7 +48,7 @@ pub fn check_distinct_tag_keys<'a>(mut keys: impl Iterator<Item = &'a str>, code
 }
 
 /// Applies [`check_distinct_tag_keys`] to a bucket's tags.
-pub fn check_bucket_tags(tags: &TagSet) -> Result<(), S3Error> {
+pub fn check_bucket_tag_keys_distinct(tags: &TagSet) -> Result<(), S3Error> {
     check_distinct_tag_keys(tags.iter().map(|(key, _)| key), Code::InvalidTag)
 }
 

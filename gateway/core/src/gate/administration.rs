@@ -124,7 +124,7 @@ pub fn authorize_admin_action_as(
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn check_iam_name_not_denied(
+pub fn check_iam_equivalent_not_denied(
     gateway: &Gateway,
     request: &GatewayRequest,
     caller: &CallerIdentity,
@@ -186,7 +186,7 @@ pub(super) fn is_admin_action_allowed(
     record_decision: impl FnOnce(&AccessDecision<'_>),
 ) -> bool {
     evaluate_caller_policies(caller, action, "*", context, |decision| {
-        let decision = match decision.allowed && !is_allowed_by_name(caller, action, context) {
+        let decision = match decision.allowed && !is_allowed_by_explicit_action(caller, action, context) {
             true => AccessDecision { allowed: false, because: DecisionReason::Nothing },
             false => *decision,
         };
@@ -199,7 +199,7 @@ pub(super) fn is_admin_action_allowed(
 /// `NotAction`, but then the IAM equivalent must be allowed too, because `"NotAction": "iam:*"` means that the user
 /// does not manage identities.
 pub(super) fn is_allow_valid_for_minio(caller: &CallerIdentity, action: &str, context: &ConditionContext<'_>) -> bool {
-    is_allowed_by_name(caller, action, context)
+    is_allowed_by_explicit_action(caller, action, context)
         || equivalent_iam_action(action).is_none_or(|equivalent| {
             simulate_caller_policies(caller, equivalent, "*", context) == PolicyOutcome::Allowed
         })
@@ -220,7 +220,7 @@ pub(super) fn find_equivalent_deny<'a>(
     })
 }
 
-fn is_allowed_by_name(caller: &CallerIdentity, action: &str, context: &ConditionContext<'_>) -> bool {
+fn is_allowed_by_explicit_action(caller: &CallerIdentity, action: &str, context: &ConditionContext<'_>) -> bool {
     let policy_request = PolicyRequest { principal: &caller.principal(), action, resource: "*", context };
     caller.rights().user.iter().chain(&caller.rights().groups).any(|policy| policy.allows_explicitly(&policy_request))
 }

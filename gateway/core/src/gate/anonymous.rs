@@ -11,7 +11,7 @@ use crate::gateway::Gateway;
 pub(super) const MAX_BUCKET_NAME_LEN: usize = 63;
 
 /// Looks up a bucket for an anonymous request, and briefly caches the absence of a missing one.
-pub(super) async fn load_bucket_for_anonymous(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
+pub(super) async fn load_bucket_caching_absence(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
     let result = Bucket::load_by_name(gateway, bucket_name).await;
     if result.as_ref().is_err_and(|error| error.code == Code::NoSuchBucket) {
         gateway.cache_missing_bucket(bucket_name);
@@ -24,7 +24,7 @@ pub(super) async fn load_bucket_for_anonymous(gateway: &Gateway, bucket_name: &s
 ///
 /// # Errors
 /// `NoSuchBucket`, `SlowDown`, or an error if a metadata group is unavailable.
-pub async fn load_bucket_for_browser(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
+pub async fn get_or_load_bucket_rate_limited(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
     if bucket_name.len() > MAX_BUCKET_NAME_LEN {
         return Err(no_such_bucket(bucket_name));
     }
@@ -33,5 +33,5 @@ pub async fn load_bucket_for_browser(gateway: &Gateway, bucket_name: &str) -> Re
         None if !gateway.admit_anonymous_lookup(bucket_name)? => return Err(Code::SlowDown.into()),
         _ => {}
     }
-    load_bucket_for_anonymous(gateway, bucket_name).await
+    load_bucket_caching_absence(gateway, bucket_name).await
 }

@@ -263,7 +263,7 @@ impl<'a> BucketEvaluation<'a> {
     fn acl_grants(&self, acl: &Acl, owner: UserId, permission: AclPermission) -> bool {
         // An ACL names its owner by default, which must not restore the rights of an owner that has none.
         let ignored_grantee = (!self.caller.has_owner_rights()).then_some(owner);
-        acl.allows_ignoring_user(ignored_grantee, self.bucket.acl_requester(self.caller), permission)
+        acl.allows_without_grants_to_user(ignored_grantee, self.bucket.acl_requester(self.caller), permission)
     }
 
     /// Returns the caller's grant on the key, or on a prefix of it, that allows the action.

@@ -47,7 +47,7 @@ impl Gateway {
         command: C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
         let command = match command.encode() {
-            Command::Root(command) => Command::Root(self.seal_command_secret(command)?),
+            Command::Root(command) => Command::Root(self.check_policy_and_seal_secret(command)?),
             command => command,
         };
         Ok(C::decode_applied(self.client(pass).submit(ROOT_GROUP, command).await?)?)
@@ -61,7 +61,7 @@ impl Gateway {
 
     /// Returns the command with its secret access key, if any, sealed with the master key. Fails if the command stores
     /// a policy that the cluster level does not support.
-    pub fn seal_command_secret(&self, mut command: RootCommand) -> Result<RootCommand, S3Error> {
+    pub fn check_policy_and_seal_secret(&self, mut command: RootCommand) -> Result<RootCommand, S3Error> {
         // Every change of identities passes here on its way to the root group.
         check_command_policy_level(&command, self.cluster_level())?;
         let keys = match &mut command {

@@ -134,11 +134,11 @@ impl AuthorizedPass {
         let request_context =
             AuthorizationContext::for_operation(spec, request, RequestedVersion::Current).with_tags(tags.clone());
         let mut context: ConditionContext<'_> =
-            request_context.with_location_known().condition_values(gateway.settings());
+            request_context.without_deferred_location().condition_values(gateway.settings());
         if let Some(location) = location.filter(|location| !location.is_empty()) {
             context.push(LOCATION_CONSTRAINT_KEY, location);
         }
-        let allowed = evaluation::is_service_action_allowed(
+        let allowed = evaluation::authorize_service_action(
             &request.caller,
             gateway.own_buckets_setting(),
             CREATE_BUCKET,

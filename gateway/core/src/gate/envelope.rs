@@ -12,7 +12,7 @@ use crate::bucket::Bucket;
 impl BucketAccess {
     /// Sends a command to the bucket's metadata group. `settings_epochs` lists the buckets that authorization used, each with
     /// the version number of its settings.
-    pub(super) async fn send_envelope(
+    pub(super) async fn submit_and_wake_senders(
         &self,
         bucket: &Bucket,
         settings_epochs: Vec<(BucketId, u64)>,

@@ -197,7 +197,7 @@ pub fn explain_bucket_action(
     )
 }
 
-/// Evaluates an action that has no bucket or creates one, as [`is_service_action_allowed`] does. Returns the decision with its reason.
+/// Evaluates an action that has no bucket or creates one, as [`authorize_service_action`] does. Returns the decision with its reason.
 pub fn explain_service_action(
     caller: &CallerIdentity,
     own_buckets: OwnBucketsSetting,
@@ -254,7 +254,7 @@ pub fn is_denied_by_caller_policies<'c>(
 
 /// Authorizes an action that has no bucket, or that creates one. Users who can own buckets by default are allowed
 /// unless a policy denies the action. Other callers need an Allow.
-pub fn is_service_action_allowed<'c>(
+pub fn authorize_service_action<'c>(
     caller: &CallerIdentity,
     own_buckets: OwnBucketsSetting,
     action: &str,

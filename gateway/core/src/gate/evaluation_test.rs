@@ -142,7 +142,7 @@ fn users_can_create_buckets_and_anonymous_callers_cannot() {
     for action in ["s3:CreateBucket", "s3:ListAllMyBuckets"] {
         let context = ConditionContext::new();
         let is_permitted = |caller: &CallerIdentity| {
-            is_service_action_allowed(caller, OwnBucketsSetting::ByDefault, action, "b", || &context, None)
+            authorize_service_action(caller, OwnBucketsSetting::ByDefault, action, "b", || &context, None)
         };
         assert!(is_permitted(&test_user(1, "anna", false)) && is_permitted(&test_user(1, "root", true)));
         assert!(!is_permitted(&CallerIdentity::anonymous()));
@@ -156,7 +156,7 @@ fn users_can_create_buckets_and_anonymous_callers_cannot() {
 fn with_own_buckets_off_only_root_creates_buckets_without_a_policy() {
     let context = ConditionContext::new();
     let is_permitted = |caller: &CallerIdentity, action| {
-        is_service_action_allowed(caller, OwnBucketsSetting::ByPolicy, action, "b", || &context, None)
+        authorize_service_action(caller, OwnBucketsSetting::ByPolicy, action, "b", || &context, None)
     };
     let anna = test_user(1, "anna", false);
     assert!(!is_permitted(&anna, "s3:CreateBucket") && is_permitted(&anna, "s3:ListAllMyBuckets"));

@@ -99,20 +99,20 @@ pub(super) fn may_use_iam(caller: &CallerIdentity) -> bool {
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn authorize_own_session(
+pub fn check_own_session_not_denied(
     gateway: &Gateway,
     request: &GatewayRequest,
     action: &str,
     resource: &str,
 ) -> Result<(), S3Error> {
-    authorize_own_session_as(gateway, request, &request.caller, action, resource, &[])
+    check_own_session_not_denied_as(gateway, request, &request.caller, action, resource, &[])
 }
 
-/// Like [`authorize_own_session`], for a caller who need not have signed the request, and with additional condition keys.
+/// Like [`check_own_session_not_denied`], for a caller who need not have signed the request, and with additional condition keys.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn authorize_own_session_as(
+pub fn check_own_session_not_denied_as(
     gateway: &Gateway,
     request: &GatewayRequest,
     caller: &CallerIdentity,

@@ -24,14 +24,14 @@ impl Bucket {
             .read_directory_entry(AuthorizedPass(()), name)
             .await?
             .filter(|entry| entry.state == DirectoryState::Active);
-        Self::load_from_entry(gateway, Arc::new(entry.ok_or_else(|| no_such_bucket(name))?)).await
+        Self::load_from_entry_and_cache(gateway, Arc::new(entry.ok_or_else(|| no_such_bucket(name))?)).await
     }
 
     /// Loads the settings of the bucket in `entry` from its metadata group, and caches the bucket.
     ///
     /// # Errors
     /// Fails if the group is unavailable.
-    pub(super) async fn load_from_entry(
+    pub(super) async fn load_from_entry_and_cache(
         gateway: &Gateway,
         mut entry: Arc<DirectoryEntry>,
     ) -> Result<Arc<Self>, S3Error> {

@@ -53,16 +53,16 @@ pub use self::access::BucketAccess;
 use self::access::{AccessPurpose, AccessScope, HistoryView};
 pub use self::admin_routes::{required_admin_action, split_admin_path};
 pub use self::administration::{
-    authorize_admin_action, authorize_admin_action_as, check_admin_not_denied, check_iam_name_not_denied,
+    authorize_admin_action, authorize_admin_action_as, check_admin_not_denied, check_iam_equivalent_not_denied,
 };
-pub use self::anonymous::load_bucket_for_browser;
+pub use self::anonymous::get_or_load_bucket_rate_limited;
 pub use self::directory::{VisibleBuckets, policy_allows_create_bucket};
 pub use self::evaluation::ExplainedDecision;
 use self::evaluation::ObjectFacts;
 pub use self::identities::{
     AdminReach, PolicyOutcome, authorize_assume_role, authorize_federation_token, authorize_iam_action,
-    authorize_minio_admin_call, authorize_own_session, authorize_own_session_as, authorize_user_table_read,
-    simulate_caller_policies,
+    authorize_minio_admin_call, authorize_user_table_read, check_own_session_not_denied,
+    check_own_session_not_denied_as, simulate_caller_policies,
 };
 pub use self::listener::{authorize_bucket_listener, authorize_event_object, authorize_global_listener};
 use self::request_context::AuthorizationContext;
@@ -208,7 +208,7 @@ fn authorize_service_operation(
     let own_buckets = gateway.own_buckets_setting();
     for action in spec.required_actions(&RequestedVersion::Current).iter().copied().chain(extra_actions) {
         let context = || context.get_or_init(build_context);
-        if !evaluation::is_service_action_allowed(
+        if !evaluation::authorize_service_action(
             &request.caller,
             own_buckets,
             action,
@@ -477,7 +477,7 @@ pub async fn explain_access(
         if let Some(object) = gateway.client(AuthorizedPass(())).read(loaded_bucket.entry.group, query).await?.object {
             let owner = object.record.owner;
             let attributes = object.record.attributes;
-            let acl = Acl::decode_or_owner_only(attributes.label(VersionLabel::Acl), owner);
+            let acl = Acl::decode_or_owner_only_if_absent(attributes.label(VersionLabel::Acl), owner);
             let tags = TagSet::decode(attributes.label(VersionLabel::Tags))?;
             let facts = ObjectFacts { owner, acl: &acl, tags: &tags };
             let bucket_decision =

@@ -17,7 +17,7 @@ use crate::gateway::Gateway;
 pub async fn list_buckets_with_setting(gateway: &Gateway, setting: BucketSetting) -> Vec<BucketRecord> {
     let mut buckets = Vec::new();
     for group in gateway.client(AuthorizedPass(())).map().metadata_groups() {
-        match list_group_buckets(gateway, group, setting).await {
+        match list_group_buckets_with_setting(gateway, group, setting).await {
             Ok(group_buckets) => buckets.extend(group_buckets),
             Err(error) => tracing::debug!(%group, %error, "failed to list the buckets of a metadata group"),
         }
@@ -25,7 +25,7 @@ pub async fn list_buckets_with_setting(gateway: &Gateway, setting: BucketSetting
     buckets
 }
 
-async fn list_group_buckets(
+async fn list_group_buckets_with_setting(
     gateway: &Gateway,
     group: GroupId,
     setting: BucketSetting,

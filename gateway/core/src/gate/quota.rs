@@ -27,7 +27,7 @@ impl BucketAccess {
     /// Sends a command that was authorized against `bucket` and, optionally, a source bucket at the given settings
     /// epoch. If the metadata group's share of the owner's quota is too small, enlarges the share and retries, so it
     /// never returns `Rejection::ShareExceeded`. On full disks it waits for garbage collection.
-    pub(super) async fn send_within_quota(
+    pub(super) async fn send_retrying_for_quota_or_space(
         &self,
         bucket: &Bucket,
         source_epoch: Option<(BucketId, u64)>,
@@ -45,17 +45,17 @@ impl BucketAccess {
                 let settings_epochs = std::iter::once(own_epoch).chain(source_epoch).collect();
                 let command = command().and_then(check_new_labels_size)?;
                 let grows = command.consumes_space();
-                match self.send_envelope(bucket, settings_epochs, operation, command).await {
+                match self.submit_and_wake_senders(bucket, settings_epochs, operation, command).await {
                     Err(ServiceError::Full) if grows => {}
                     response => break response?,
                 }
-                self.gateway().data_path().wait_for_space(&mut full_since).await?;
+                self.gateway().data_path().pause_if_gc_may_free_space(&mut full_since).await?;
             };
             let growth = match response {
                 Err(Rejection::ShareExceeded(objects, bytes)) => UsageAmount { objects, bytes },
                 result => return Ok(result),
             };
-            if !Box::pin(self.widen_quota_share(bucket, growth, attempt == 0)).await? {
+            if !Box::pin(self.try_widen_quota_share(bucket, growth, attempt == 0)).await? {
                 return Ok(Err(Rejection::QuotaExceeded));
             }
         }
@@ -64,7 +64,7 @@ impl BucketAccess {
 
     /// Tries to enlarge the share of the owner's quota that the bucket's metadata group has, by this many objects and
     /// bytes. Returns false if the quota is exhausted.
-    pub(super) async fn widen_quota_share(
+    pub(super) async fn try_widen_quota_share(
         &self,
         bucket: &Bucket,
         growth: UsageAmount,
@@ -74,7 +74,7 @@ impl BucketAccess {
         let entry = &bucket.entry;
         let widen = async {
             let _turn = gateway.0.quota_share_locks.lock(entry.owner).await;
-            shares::try_enlarge_share(
+            shares::enlarge_share_unless_exhausted(
                 gateway.client(self.authorized_pass()),
                 entry.owner,
                 entry.group,

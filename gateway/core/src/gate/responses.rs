@@ -14,7 +14,7 @@ pub(super) fn with_object_facts<T>(
     object: &VersionRecord,
     evaluate: impl FnOnce(ObjectFacts<'_>) -> T,
 ) -> Result<T, S3Error> {
-    let acl = Acl::decode_or_owner_only(object.attributes.label(VersionLabel::Acl), object.owner);
+    let acl = Acl::decode_or_owner_only_if_absent(object.attributes.label(VersionLabel::Acl), object.owner);
     let tags = TagSet::decode(object.attributes.label(VersionLabel::Tags))?;
     Ok(evaluate(ObjectFacts { owner: object.owner, acl: &acl, tags: &tags }))
 }
@@ -25,7 +25,7 @@ pub(super) fn any_with_later_tags(
     later_tags: &[TagSet],
     matches: impl Fn(ObjectFacts<'_>) -> bool,
 ) -> bool {
-    let acl = || Acl::decode_or_owner_only(object.attributes.label(VersionLabel::Acl), object.owner);
+    let acl = || Acl::decode_or_owner_only_if_absent(object.attributes.label(VersionLabel::Acl), object.owner);
     later_tags.iter().any(|tags| matches(ObjectFacts { owner: object.owner, acl: &acl(), tags }))
 }
 

@@ -39,7 +39,7 @@ impl PolicySimulation {
             _ => request_context.condition_values(settings),
         };
         let owner = self.bucket.entry.owner;
-        let acl = Acl::decode_or_owner_only(None, owner);
+        let acl = Acl::decode_or_owner_only_if_absent(None, owner);
         let tags = TagSet::default();
         if action.contains("Bucket") {
             return evaluation::explain_bucket_action(caller, action, &self.bucket, "", None, &context);

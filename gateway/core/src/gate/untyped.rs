@@ -36,7 +36,7 @@ impl BucketAccess {
         bucket: &Bucket,
         command: impl Fn(BucketId) -> Command,
     ) -> Result<AppliedResult, S3Error> {
-        self.submit_under_settings(bucket, command).await
+        self.submit_unless_settings_changed(bucket, command).await
     }
 }
 

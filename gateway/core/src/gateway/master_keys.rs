@@ -32,14 +32,14 @@ struct LockedCounts {
 }
 
 impl Gateway {
-    pub fn bucket_key_check(&self) -> MutexGuard<'_, BucketKeyCheck> {
+    pub fn lock_bucket_key_check(&self) -> MutexGuard<'_, BucketKeyCheck> {
         self.0.bucket_key_check.lock()
     }
 
     /// Returns a problem for the cluster status if this process lacks the master key of every user's secret. Returns
     /// `None` until the users are loaded.
-    pub fn master_key_problem(&self) -> Option<ClusterProblem> {
-        self.lacks_master_key().then(|| {
+    pub fn all_master_keys_missing_problem(&self) -> Option<ClusterProblem> {
+        self.lacks_all_user_master_keys().then(|| {
             let ids = Vec::from_iter(BTreeSet::from_iter(self.0.users.missing_master_keys())).join(", ");
             let cause = format!(
                 "The users' secrets are sealed under a master key that this process lacks, so signed requests fail. Its \
@@ -49,13 +49,13 @@ impl Gateway {
         })
     }
 
-    /// Returns a problem for each master key that some secrets need, unless [`Self::master_key_problem`] applies.
+    /// Returns a problem for each master key that some secrets need, unless [`Self::all_master_keys_missing_problem`] applies.
     pub fn missing_master_key_problems(&self) -> Vec<ClusterProblem> {
-        if self.lacks_master_key() {
+        if self.lacks_all_user_master_keys() {
             return Vec::new();
         }
         let mut counts: BTreeMap<String, LockedCounts> = BTreeMap::new();
-        self.bucket_key_check().locked.values().for_each(|id| counts.entry(id.clone()).or_default().buckets += 1);
+        self.lock_bucket_key_check().locked.values().for_each(|id| counts.entry(id.clone()).or_default().buckets += 1);
         self.0.users.missing_master_keys().into_iter().for_each(|id| counts.entry(id).or_default().access_keys += 1);
         let problems = counts.into_iter().map(|(id, LockedCounts { buckets, access_keys })| {
             ClusterProblem::new(

@@ -263,12 +263,12 @@ impl Gateway {
 impl Gateway {
     /// Looks up an access key. The result is at most one second old while the root group is available.
     pub async fn find_access_key(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
-        self.0.users.find_access_key(access_key).await
+        self.0.users.find_unexpired_key_or_refresh(access_key).await
     }
 
     /// Returns the named user, without the restrictions of any access key's policy, and whether the user is disabled.
-    pub async fn user_by_name(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
-        self.0.users.find_by_name(name).await
+    pub async fn find_user_with_disabled_flag(&self, name: &str) -> Result<Option<(Caller, bool)>, S3Error> {
+        self.0.users.find_user_and_disabled_flag(name).await
     }
 
     /// Returns the display name that responses show for a user id. Empty for a deleted user.
@@ -286,7 +286,10 @@ impl Gateway {
     ///
     /// # Errors
     /// `ServiceUnavailable` if the root group cannot confirm the current users.
-    pub async fn find_deleted_users(&self, ids: impl Iterator<Item = UserId>) -> Result<Vec<UserId>, S3Error> {
+    pub async fn refresh_and_find_deleted_users(
+        &self,
+        ids: impl Iterator<Item = UserId>,
+    ) -> Result<Vec<UserId>, S3Error> {
         if !self.0.users.refresh().await {
             return Err(Code::ServiceUnavailable.into());
         }
@@ -330,13 +333,13 @@ impl Gateway {
     pub async fn has_identity_provider(&self) -> Result<bool, S3Error> {
         Ok(self.0.settings.oidc.is_some()
             || self.0.settings.directory.is_some()
-            || self.0.users.has_oidc_providers().await?)
+            || self.0.users.has_oidc_providers_or_refresh().await?)
     }
 
     /// Whether this gateway lacks the master key for every user's secret access key, and so can verify no user's
     /// signature.
     #[inline]
-    pub fn lacks_master_key(&self) -> bool {
+    pub fn lacks_all_user_master_keys(&self) -> bool {
         self.0.users.lacks_all_master_keys()
     }
 }

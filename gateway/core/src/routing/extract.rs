@@ -23,10 +23,10 @@ use crate::request::GatewayRequest;
 /// # Errors
 /// `InternalError` if the request lacks it.
 pub fn require_extension<T: Clone + Send + Sync + 'static>(extensions: &Extensions) -> Result<T, S3Error> {
-    extensions.get().cloned().ok_or_else(missing_extension_error::<T>)
+    extensions.get().cloned().ok_or_else(log_missing_extension::<T>)
 }
 
-fn missing_extension_error<T>() -> S3Error {
+fn log_missing_extension<T>() -> S3Error {
     tracing::error!(extension = std::any::type_name::<T>(), "a handler needs an extension that its request lacks");
     Code::InternalError.into()
 }
@@ -48,7 +48,7 @@ impl<T: Send + 'static> TakeOnce<T> {
     /// # Errors
     /// `InternalError` if the value is missing or was taken.
     pub fn take(extensions: &Extensions) -> Result<T, S3Error> {
-        extensions.get::<Self>().and_then(|once| once.0.lock().take()).ok_or_else(missing_extension_error::<T>)
+        extensions.get::<Self>().and_then(|once| once.0.lock().take()).ok_or_else(log_missing_extension::<T>)
     }
 }
 
@@ -80,7 +80,7 @@ impl<const N: usize> FromRequestParts<()> for PathParams<N> {
 
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self, S3Error> {
         let RawPathParams(values) = require_extension(&parts.extensions)?;
-        values.try_into().map(Self).map_err(|_| missing_extension_error::<Self>())
+        values.try_into().map(Self).map_err(|_| log_missing_extension::<Self>())
     }
 }
 

@@ -229,7 +229,7 @@ impl ChunkAllocator {
 
     /// Waits until the chunk is evicted and has been open for `min_age`. Without that age, more uploads than blocks
     /// would store each network packet as a chunk. Cancel-safe.
-    pub(crate) async fn wait_for_eviction(&self, min_age: Duration) {
+    pub(crate) async fn wait_for_eviction_and_min_age(&self, min_age: Duration) {
         self.eviction.cancelled().await;
         sleep(min_age.saturating_sub(self.opened_at.elapsed())).await;
     }

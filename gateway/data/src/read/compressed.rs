@@ -82,7 +82,7 @@ impl CompressedChunk {
                 tokio::task::yield_now().await;
             }
             let bytes = take_front_bytes(&mut stored, frame.stored.len()).ok_or(ReadError::Compressed)?;
-            buffers.push(decompressor.decompress_frame(frame, &bytes, &requested_range)?);
+            buffers.push(decompressor.decompress_frame_range(frame, &bytes, &requested_range)?);
         }
         Ok(buffers)
     }

@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_api::client::blocks::read_by_block;
+use cairn_storage_api::client::blocks::read_blocks_from_any_source;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
@@ -174,8 +174,9 @@ impl ChunkFetcher {
             }
         }
         if damaged.len() > 1 {
-            let by_block =
-                read_by_block(chunk_range.range.clone(), damaged, |disk, at| self.read_with_retries(disk, id, at));
+            let by_block = read_blocks_from_any_source(chunk_range.range.clone(), damaged, |disk, at| {
+                self.read_with_retries(disk, id, at)
+            });
             match Box::pin(by_block).await {
                 Ok(buffers) => return Some(buffers),
                 Err(DiskError::Corrupt) => {}

@@ -30,14 +30,15 @@ pub(super) struct CandidateDisk {
 
 /// Whether a chunk of `len` stored bytes may be in a current or retiring scheme.
 pub(super) fn may_be_coded(layout: &DataLayout, len: u32) -> bool {
-    layout.shards.iter().chain(&layout.retiring).any(|shards| shards.scheme.applies_to_len(len))
+    layout.shards.iter().chain(&layout.retiring).any(|shards| shards.scheme.is_long_enough_to_shard(len))
 }
 
 /// Returns the forms in which to seek a chunk of `len` stored bytes: `preferred_form` if it is possible, then the
 /// current form, copies and the retiring forms, then the current form again, because conversion may have overtaken the
 /// read.
 pub(super) fn forms_to_try(layout: &DataLayout, len: u32, preferred_form: Option<StorageForm>) -> Vec<StorageForm> {
-    let applies = |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.applies_to_len(len));
+    let applies =
+        |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.is_long_enough_to_shard(len));
     let mut forms: Vec<StorageForm> = layout.tables().map(|(form, _)| form).filter(applies).collect();
     forms.sort_by_key(|form| Some(*form) != preferred_form);
     forms.push(layout.form_for(len));

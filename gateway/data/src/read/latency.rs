@@ -27,7 +27,7 @@ pub(super) struct JitterFilter {
 
 impl JitterFilter {
     /// Records a read's [`size_adjusted_delay`], and returns whether it describes the disk.
-    pub(super) fn record_and_filter_sample(&mut self, delay: Duration) -> bool {
+    pub(super) fn record_and_accept_unless_jitter(&mut self, delay: Duration) -> bool {
         if delay <= MAX_PROMPT_DELAY {
             self.excusable_reads = (self.excusable_reads + EXCUSED_PER_PROMPT_READ).min(MAX_EXCUSED_READS);
             return true;

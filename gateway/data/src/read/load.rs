@@ -48,7 +48,7 @@ struct DiskReadStats {
 
 impl DiskReadStats {
     fn record_delay(&mut self, delay: Duration) {
-        if !self.jitter.record_and_filter_sample(delay) {
+        if !self.jitter.record_and_accept_unless_jitter(delay) {
             return;
         }
         let now = Instant::now();

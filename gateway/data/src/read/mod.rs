@@ -28,7 +28,7 @@ use cairn_storage_api::client::restore::{AwaitedChunks, find_awaited_chunks};
 use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::request_context::PhaseTimer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, StorageForm};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, query_disks_for_pieces};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -128,7 +128,9 @@ impl ChunkFetcher {
         chunk_range: &ChunkRange,
         last_form: &LastSeenForm,
     ) -> Result<Vec<Bytes>, ReadError> {
-        if let Some(buffers) = self.chunk_cache.read_range(&chunk_range.id, chunk_range.chunk_len, &chunk_range.range) {
+        if let Some(buffers) =
+            self.chunk_cache.read_range_if_all_cached(&chunk_range.id, chunk_range.chunk_len, &chunk_range.range)
+        {
             metrics::counter!("cairn_recent_chunk_reads_total").increment(1);
             return Ok(buffers);
         }
@@ -136,7 +138,7 @@ impl ChunkFetcher {
         let diagnosis = ReadDiagnosis::default();
         let result = match self.read_any_form(&map, chunk_range, last_form, ReadSearchScope::Likely, &diagnosis).await {
             Some(buffers) => Ok(buffers),
-            None => Box::pin(self.search_all_disks(map, chunk_range, last_form, &diagnosis)).await,
+            None => Box::pin(self.retry_read_on_all_disks(map, chunk_range, last_form, &diagnosis)).await,
         };
         if let Some(intact_disks) =
             diagnosis.intact_disks_if_needs_repair().filter(|_| !matches!(result, Err(ReadError::NotRestored)))
@@ -194,7 +196,7 @@ impl ChunkFetcher {
     }
 
     /// Continues a read that failed under `stale_map`: under a newer cluster map if there is one, then on all disks.
-    async fn search_all_disks(
+    async fn retry_read_on_all_disks(
         &self,
         stale_map: Arc<ClusterMap>,
         chunk_range: &ChunkRange,
@@ -220,9 +222,11 @@ impl ChunkFetcher {
         // A chunk that can only be in copies has been sought on all disks already.
         if may_be_coded && !diagnosis.is_out_of_memory() {
             diagnosis.reset_for_retry();
-            let located =
-                timeout(disk_timeout, locate_pieces(&self.client, &map, &[chunk_range.id], SearchScope::Everywhere))
-                    .await;
+            let located = timeout(
+                disk_timeout,
+                query_disks_for_pieces(&self.client, &map, &[chunk_range.id], SearchScope::Everywhere),
+            )
+            .await;
             let located: Option<LocatedPieces> = located.ok().and_then(|mut located| located.pop());
             if located.as_ref().is_none_or(|located| !located.unreachable.is_empty()) {
                 diagnosis.record_unreachable();

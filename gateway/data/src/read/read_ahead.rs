@@ -62,7 +62,7 @@ impl ReadAheadQueue {
     }
 
     /// Waits for the first pending read, and returns its length and latency.
-    pub(super) async fn await_first_read(&mut self) -> Result<(usize, Duration), ReadError> {
+    pub(super) async fn await_and_buffer_first_read(&mut self) -> Result<(usize, Duration), ReadError> {
         let read = self.pending.pop_front().ok_or(ReadError::Manifest)?;
         let (mut buffers, latency) = read.response.await?;
         if buffers.iter().map(Bytes::len).sum::<usize>() != read.len {
@@ -84,7 +84,11 @@ impl ReadAheadQueue {
 
     /// Moves up to `max_len` bytes into an allocation of their own, and returns it with its memory. If the budget has
     /// none for it, the rest of the reads is discarded.
-    pub(super) fn take_copy(&mut self, max_len: usize, budget: &ResponseBudget) -> Option<(Bytes, BudgetPermit)> {
+    pub(super) fn take_bytes_with_reservation(
+        &mut self,
+        max_len: usize,
+        budget: &ResponseBudget,
+    ) -> Option<(Bytes, BudgetPermit)> {
         let len = max_len.min(self.ready.iter().map(Bytes::len).sum());
         let mut copy = Vec::with_capacity(len);
         while copy.len() < len {

@@ -10,7 +10,7 @@ use cairn_storage_base::layout::CHECKSUM_BLOCK_LEN;
 use cairn_storage_base::shard::{ShardTrailer, shard_len, shard_payload_len};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, ErasureScheme, Shard};
 use cairn_storage_erasure::locate::run_blocking;
-use cairn_storage_erasure::stripe::restore_blocks;
+use cairn_storage_erasure::stripe::restore_and_verify_blocks;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
@@ -60,7 +60,7 @@ impl ChunkFetcher {
             let index = range.start / payload;
             let shard = scheme.shard(index as usize)?;
             let offset = index * payload;
-            reads.push(read.read_data_shard(shard, range.start - offset..range.end - offset));
+            reads.push(read.read_or_reconstruct_data_shard(shard, range.start - offset..range.end - offset));
         }
         futures::future::join_all(reads).await.into_iter().collect::<Option<Vec<_>>>().map(|parts| parts.concat())
     }
@@ -129,7 +129,7 @@ impl StripeRead<'_> {
     }
 
     /// Reads a range of a data shard, or restores it if that fails or is slow.
-    async fn read_data_shard(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
+    async fn read_or_reconstruct_data_shard(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
         let reader = self.reader;
         let source = self.candidate_disks_for(shard);
         reader.shard_hedges.earn_credit_for_read();
@@ -218,7 +218,8 @@ impl StripeRead<'_> {
             shards.sort_unstable_by_key(|(index, _)| *index);
             let reconstruct = move || {
                 (0..if count > scheme.data_shards() { count } else { 1 }).find_map(|_| {
-                    let reconstructed = restore_blocks(scheme, &checksums, &shards, shard.index(), blocks_read.clone());
+                    let reconstructed =
+                        restore_and_verify_blocks(scheme, &checksums, &shards, shard.index(), blocks_read.clone());
                     shards.rotate_left(1);
                     reconstructed.ok()
                 })

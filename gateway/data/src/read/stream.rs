@@ -144,7 +144,7 @@ impl ObjectReadStream {
         if !self.reader.budget.can_afford_long_frame(pace) {
             return Ok(None);
         }
-        let mut reads = self.await_next_buffer(CHECKSUM_BLOCK_LEN).await?;
+        let mut reads = self.unpark_reads_and_await_buffer(CHECKSUM_BLOCK_LEN).await?;
         let memory = reads.next_buffer_len().and_then(|len| self.reader.budget.try_reserve_long_frame(len, pace));
         let frame = memory.and_then(|memory| Some((reads.take_buffer()?, ResponseReservation::new(memory, None))));
         self.park_reads(reads);
@@ -171,8 +171,9 @@ impl ObjectReadStream {
         let allowance =
             self.reader.budget.reserve_short_frame(self.window.consumer_pace(), stream_count, max_wait).await;
         let allowance = allowance.ok_or(ReadError::Busy)?;
-        let mut reads = self.await_next_buffer(allowance.num_permits()).await?;
-        let (bytes, memory) = reads.take_copy(allowance.num_permits(), &self.reader.budget).ok_or(ReadError::Busy)?;
+        let mut reads = self.unpark_reads_and_await_buffer(allowance.num_permits()).await?;
+        let (bytes, memory) =
+            reads.take_bytes_with_reservation(allowance.num_permits(), &self.reader.budget).ok_or(ReadError::Busy)?;
         self.park_reads(reads);
         Ok((bytes, ResponseReservation::new(memory, Some(allowance))))
     }
@@ -185,7 +186,7 @@ impl ObjectReadStream {
     }
 
     /// Takes back the parked reads, unless they were discarded or the consumer has become much too slow for them.
-    fn unpark_reads(&mut self) -> ReadAheadQueue {
+    fn unpark_or_discard_reads(&mut self) -> ReadAheadQueue {
         let parked = self.parked.as_ref().and_then(|parked| parked.lock().take());
         let mut reads = parked.map(|(reads, _)| reads).unwrap_or_default();
         let is_slow = self.window.consumer_pace() == ConsumerPace::Slow;
@@ -207,11 +208,11 @@ impl ObjectReadStream {
     }
 
     /// Returns the stream's reads once their next buffer has arrived. Reads only `frame_len` bytes if memory is scarce.
-    async fn await_next_buffer(&mut self, frame_len: usize) -> Result<ReadAheadQueue, ReadError> {
-        let mut reads = self.unpark_reads();
+    async fn unpark_reads_and_await_buffer(&mut self, frame_len: usize) -> Result<ReadAheadQueue, ReadError> {
+        let mut reads = self.unpark_or_discard_reads();
         if reads.next_buffer_len().is_none() {
             self.start_reads(&mut reads, frame_len).await?;
-            let (len, latency) = reads.await_first_read().await?;
+            let (len, latency) = reads.await_and_buffer_first_read().await?;
             self.window.record_read(len, latency);
             if self.window.consumer_pace() != ConsumerPace::Slow {
                 *self.reader.recent_history.lock() = self.window.history();
@@ -225,11 +226,11 @@ impl ObjectReadStream {
         let sizes = self.read_sizes();
         let pace = self.window.consumer_pace();
         while self.requested_end < self.end && reads.pending_count() < MAX_READS_IN_FLIGHT {
-            let span = self.next_span().await?;
+            let span = self.find_or_fetch_next_span().await?;
             let is_ahead = reads.len() > 0;
             let mut step = sizes.read_len;
             let (chunk_range, memory) = loop {
-                let (mut chunk_range, cost) = self.next_chunk_range(&span, step);
+                let (mut chunk_range, cost) = self.next_range_and_memory_cost(&span, step);
                 if is_ahead && reads.len() + chunk_range.range.len().max(BUFFER_LEN) > sizes.window_len {
                     return Ok(());
                 }
@@ -294,7 +295,7 @@ impl ObjectReadStream {
 
     /// Returns the next range to read from `span`, and the bytes of memory that reading it takes. The range ends at the
     /// next multiple of `step` at the latest, which is a multiple of a block.
-    fn next_chunk_range(&self, span: &ChunkSpan, step: usize) -> (ChunkRange, usize) {
+    fn next_range_and_memory_cost(&self, span: &ChunkSpan, step: usize) -> (ChunkRange, usize) {
         // An encrypted block holds less data. Reads end with their blocks, so that none is read twice.
         let per_block = if self.key.is_some() { PLAINTEXT_PER_SEGMENT } else { CHECKSUM_BLOCK_LEN };
         let step = step / CHECKSUM_BLOCK_LEN * per_block;
@@ -313,7 +314,7 @@ impl ObjectReadStream {
     }
 
     /// Returns the chunk that contains byte `requested_end`. Fetches more of the object's chunk list if needed.
-    async fn next_span(&mut self) -> Result<ChunkSpan, ReadError> {
+    async fn find_or_fetch_next_span(&mut self) -> Result<ChunkSpan, ReadError> {
         let ends_before = |offset: u64| move |span: &ChunkSpan| span.offset + u64::from(span.len) <= offset;
         self.spans.drain(..self.spans.partition_point(ends_before(self.position)));
         if self.spans.back().is_none_or(ends_before(self.requested_end)) {

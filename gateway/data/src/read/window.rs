@@ -80,7 +80,7 @@ impl ReadAheadWindow {
     pub(super) fn record_read(&mut self, bytes: usize, latency: Duration) {
         let ReadHistory { jitter, waits } = &mut self.history;
         let delay = size_adjusted_delay(bytes, latency);
-        if !jitter.record_and_filter_sample(delay) || delay <= MAX_PROMPT_DELAY {
+        if !jitter.record_and_accept_unless_jitter(delay) || delay <= MAX_PROMPT_DELAY {
             *waits = 0;
         } else if latency < QUEUEING_LATENCY {
             *waits = (*waits + 1).min(WAITS_BEFORE_GROWTH + MAX_DOUBLINGS);

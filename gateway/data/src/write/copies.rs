@@ -74,9 +74,9 @@ impl CopyFanOut {
                 return if needs_all && self.puts.was_busy { Err(Code::SlowDown.into()) } else { Ok(()) };
             }
             let response = if needs_all || durability == Durability::Fallback {
-                timeout(SLOW_DISK_POLL_INTERVAL, self.puts.await_next_response()).await.ok()
+                timeout(SLOW_DISK_POLL_INTERVAL, self.puts.await_and_record_next_put()).await.ok()
             } else {
-                Some(self.puts.await_next_response().await)
+                Some(self.puts.await_and_record_next_put().await)
             };
             match response {
                 Some(true) => last_response = Instant::now(),
@@ -90,7 +90,7 @@ impl CopyFanOut {
     pub(super) async fn write_remaining(&mut self) {
         while self.puts.stored_pieces.lock().len() < self.copy_count {
             self.start_missing_copies();
-            if !self.puts.await_next_response().await {
+            if !self.puts.await_and_record_next_put().await {
                 return;
             }
         }

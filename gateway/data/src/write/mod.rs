@@ -123,7 +123,7 @@ impl WrittenChunk {
     }
 
     /// Returns the chunk's disks under `map`, or `None` if its acknowledgements no longer show that it is durable.
-    fn placement_under(&self, map: &ClusterMap, placement_fn: PlacementFn) -> Option<AckedPlacement> {
+    fn placement_if_still_durable(&self, map: &ClusterMap, placement_fn: PlacementFn) -> Option<AckedPlacement> {
         let stored_pieces = self.stored_pieces.lock().clone();
         if self.epoch == map.epoch {
             return Some(AckedPlacement {
@@ -177,7 +177,7 @@ impl UnwrittenPieces {
     async fn write_remaining(&mut self) {
         match self {
             Self::Copies(fan_out) => fan_out.write_remaining().await,
-            Self::Shards(puts) => while puts.await_next_response().await {},
+            Self::Shards(puts) => while puts.await_and_record_next_put().await {},
         }
     }
 }
@@ -206,7 +206,7 @@ impl ChunkSender {
     /// Fails with `ServiceUnavailable` if a new body could reach only one node of a cluster that requires two. This
     /// holds for inline bodies too, because voters also move off the disks that are out.
     pub(super) fn require_second_node(&self) -> Result<(), S3Error> {
-        if self.client.map().lacks_second_node() {
+        if self.client.map().outages_leave_under_two_nodes() {
             let message = "An upload must be stored on two nodes, and too many nodes are out. See `cairn status`.";
             return Err(S3Error::with_message(Code::ServiceUnavailable, message));
         }
@@ -235,7 +235,7 @@ impl ChunkSender {
         let mut started = Instant::now();
         let mut shard_puts = None;
         if let (StorageForm::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
-            let puts = Box::pin(self.write_shards(&map, id, &data, stored_len, scheme, parity)).await;
+            let puts = Box::pin(self.encode_and_write_shard_quorum(&map, id, &data, stored_len, scheme, parity)).await;
             shard_puts = puts.map(|puts| (scheme, puts));
             if shard_puts.is_none() {
                 metrics::counter!("cairn_shard_writes_given_up_total").increment(1);
@@ -268,7 +268,7 @@ impl ChunkSender {
                 match fan_out.write_to_quorum().await {
                     Ok(()) => break (assigned_disks, fan_out),
                     Err(error) if error.code == Code::StorageFull => {
-                        self.space_waiter.wait_for_space(&mut full_since).await?
+                        self.space_waiter.pause_if_gc_may_free_space(&mut full_since).await?
                     }
                     Err(error) => return Err(error),
                 }
@@ -286,7 +286,7 @@ impl ChunkSender {
         metrics::counter!("cairn_chunks_written_total").increment(1);
         self.stragglers.lock().record_quorum(stored_pieces.lock().iter().map(|(disk, _)| *disk), started.elapsed());
         let pending = remaining.pending_disks().to_vec();
-        let remaining = self.finish_in_background(remaining, held_bytes).await;
+        let remaining = self.finish_in_background_or_give_up(remaining, held_bytes).await;
         let entry = ChunkEntry::new(id.hash, len);
         let intended_form = map.layout.form_for(stored_len);
         Ok(WrittenChunk {
@@ -308,7 +308,11 @@ impl ChunkSender {
     /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as
     /// the memory budget allows. If they neither finish nor fit the budget in time, they are left to the repair
     /// process, because one slow disk must not stall all uploads.
-    async fn finish_in_background(&self, mut remaining: UnwrittenPieces, bytes: u32) -> Option<JoinHandle<()>> {
+    async fn finish_in_background_or_give_up(
+        &self,
+        mut remaining: UnwrittenPieces,
+        bytes: u32,
+    ) -> Option<JoinHandle<()>> {
         let reservation = tokio::select! {
             biased;
             () = remaining.write_remaining() => return None,
@@ -362,7 +366,7 @@ impl ChunkSender {
         let mut placements = Vec::with_capacity(chunks.len());
         let mut unverified = Vec::new();
         for chunk in chunks {
-            match chunk.placement_under(&map, self.placement_fn) {
+            match chunk.placement_if_still_durable(&map, self.placement_fn) {
                 Some(disks) => placements.push(disks),
                 None => {
                     unverified.push(placements.len());
@@ -372,7 +376,7 @@ impl ChunkSender {
         }
         if !unverified.is_empty() {
             let targets: Vec<TouchTarget> = unverified.iter().map(|at| chunks[*at].to_touch_target()).collect();
-            let verified = Box::pin(self.find_and_touch(map, &targets)).await?;
+            let verified = Box::pin(self.find_and_touch_quorums(map, &targets)).await?;
             unverified.into_iter().zip(verified).for_each(|(at, disks)| placements[at] = disks);
         }
         let DiskMasks { disks, acknowledged, assigned } = encode_disk_masks(&placements);

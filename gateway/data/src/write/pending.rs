@@ -50,7 +50,7 @@ impl PendingWrite {
         {
             writer.stragglers.lock().record_timeout(&pending_disks(std::slice::from_ref(&chunk)), Instant::now());
         }
-        let placement = chunk.placement_under(&writer.client.map(), writer.placement_fn);
+        let placement = chunk.placement_if_still_durable(&writer.client.map(), writer.placement_fn);
         if placement.is_some_and(|placement| !placement.lacks_piece()) {
             writer.queue_confirmation(chunk.id.group, manifest);
         } else {
@@ -63,7 +63,7 @@ impl PendingWrite {
 impl ChunkSender {
     /// Like [`Self::await_stragglers_and_build_body`], but returns at once if the body has one chunk, and its missing pieces are expected
     /// soon. A longer body would gain too little.
-    pub(crate) async fn finish_body_at_quorum(
+    pub(crate) async fn build_body_deferring_stragglers(
         &self,
         mut chunks: Vec<WrittenChunk>,
         min_wait: Duration,

@@ -84,7 +84,7 @@ impl PiecePuts {
     }
 
     /// Waits for one write to finish, and records its outcome. Returns false if none is in flight. Cancel-safe.
-    pub(super) async fn await_next_response(&mut self) -> bool {
+    pub(super) async fn await_and_record_next_put(&mut self) -> bool {
         let Some((piece, result)) = self.calls.next().await else { return false };
         self.pending_disks.retain(|pending| *pending != piece.0);
         match result {

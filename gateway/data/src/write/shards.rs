@@ -45,7 +45,7 @@ impl ParityBuffer for PooledParity {
 impl ChunkSender {
     /// Writes the chunk of `len` stored bytes until a quorum of slots has its shards, and returns the puts, of which
     /// some may still be in flight. Returns `None` if the slots cannot form a quorum, or not in time.
-    pub(super) async fn write_shards(
+    pub(super) async fn encode_and_write_shard_quorum(
         &self,
         map: &ClusterMap,
         id: ChunkId,
@@ -84,7 +84,8 @@ impl ChunkSender {
         } else {
             // The shards of a failed attempt would stay beside the copies, so try the disks that may be full first.
             for_full_disks.into_iter().for_each(|(disk, id, bytes)| puts.start_put(disk, id, bytes, self.disk_timeout));
-            let _ = timeout(self.late_after * LATE_FACTOR, async { while puts.await_next_response().await {} }).await;
+            let _ =
+                timeout(self.late_after * LATE_FACTOR, async { while puts.await_and_record_next_put().await {} }).await;
             let acknowledged = puts.acknowledged_disks();
             self.full_disks.lock().retain(|disk| !acknowledged.contains(disk));
             if quorum.durability(&[acknowledged, other_disks].concat()) != Durability::Sufficient {
@@ -109,7 +110,7 @@ impl ChunkSender {
                 self.slow_disks.record_slow(&puts.pending_disks);
                 return None;
             }
-            if timeout(SLOW_DISK_POLL_INTERVAL, puts.await_next_response()).await.is_ok() {
+            if timeout(SLOW_DISK_POLL_INTERVAL, puts.await_and_record_next_put()).await.is_ok() {
                 last_response = Instant::now();
             }
         }

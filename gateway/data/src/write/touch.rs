@@ -42,8 +42,7 @@ pub(crate) struct TouchTarget {
 impl TouchTarget {
     /// Returns the forms that the chunk may have, the current one first.
     fn possible_forms(&self, map: &ClusterMap) -> Vec<StorageForm> {
-        let applies =
-            |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.applies_to_len(self.len));
+        let applies = |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.is_long_enough_to_shard(self.len));
         let forms: Vec<StorageForm> = map.layout.tables().map(|(form, _)| form).filter(applies).collect();
         if forms.is_empty() { vec![StorageForm::Copies] } else { forms }
     }
@@ -137,7 +136,11 @@ impl ChunkSender {
     }
 
     /// Touches a body's chunks, and updates their disks, age and round; see `DataPath::retouch_chunks`.
-    pub(crate) async fn retouch_chunks(&self, group: GroupId, body: &mut NewBody) -> Result<AgeTimer, S3Error> {
+    pub(crate) async fn retouch_chunks_and_update_body(
+        &self,
+        group: GroupId,
+        body: &mut NewBody,
+    ) -> Result<AgeTimer, S3Error> {
         let targets = self.build_touch_targets(group, body);
         let NewBody::Chunks { disks, acknowledged, homes: assigned, oldest_touch_age_ms, round, is_pending, .. } = body
         else {
@@ -147,7 +150,7 @@ impl ChunkSender {
         // Both must be read before the touches.
         let current_round = self.gc_rounds.fetch_and_cache_state(group, Vec::new()).await?.rounds.current;
         let age_timer = AgeTimer::start();
-        let masks = encode_disk_masks(&self.find_and_touch(self.client.map(), &targets).await?);
+        let masks = encode_disk_masks(&self.find_and_touch_quorums(self.client.map(), &targets).await?);
         *disks = masks.disks;
         *acknowledged = masks.acknowledged;
         *assigned = masks.assigned;
@@ -181,7 +184,7 @@ impl ChunkSender {
 
     /// Touches a quorum of each chunk's pieces in some form, and returns their disks. Tries the likely disks first,
     /// then all others. Fails with `ServiceUnavailable` if a chunk has no quorum.
-    pub(super) async fn find_and_touch(
+    pub(super) async fn find_and_touch_quorums(
         &self,
         mut map: Arc<ClusterMap>,
         chunks: &[TouchTarget],

@@ -254,8 +254,8 @@ async fn one_node_of_three_takes_writes_only_if_the_others_left_on_purpose() {
         (2..4).for_each(|disk| fake.set_disk_state(disk, state));
         assert_eq!(store_chunks(&fake.data_path(settings()), 1).await.is_ok(), is_accepted, "{state:?}");
         let map = fake.client().map();
-        assert_eq!(map.pins_pieces_on(map.disks[3].id), !is_accepted);
-        assert!(!map.pins_pieces_on(map.disks[0].id));
+        assert_eq!(map.out_disk_must_keep_pieces(map.disks[3].id), !is_accepted);
+        assert!(!map.out_disk_must_keep_pieces(map.disks[0].id));
     }
 }
 

@@ -80,7 +80,8 @@ struct PostgresWriter {
 impl PostgresWriter {
     async fn create_table_if_missing(&self) -> Result<()> {
         let name = &self.table.name;
-        let exists = async || self.execute_in_transaction("SELECT 1 WHERE to_regclass($1) IS NOT NULL", &[name]).await;
+        let exists =
+            async || self.execute_and_check_for_rows("SELECT 1 WHERE to_regclass($1) IS NOT NULL", &[name]).await;
         // Check for the table first, because even CREATE TABLE IF NOT EXISTS needs the right to create tables.
         if exists().await? {
             return Ok(());
@@ -89,7 +90,7 @@ impl PostgresWriter {
             TableFormat::Namespace => "key varchar PRIMARY KEY, value jsonb",
             TableFormat::Access => "event_time timestamptz NOT NULL, event_data jsonb",
         };
-        let created = self.execute_in_transaction(&format!("CREATE TABLE {name} ({columns})"), &[]).await;
+        let created = self.execute_and_check_for_rows(&format!("CREATE TABLE {name} ({columns})"), &[]).await;
         // Another connection may have created it first.
         if exists().await? { Ok(()) } else { created.map(drop) }
     }
@@ -97,7 +98,7 @@ impl PostgresWriter {
     /// Runs a statement in a transaction with a timeout, and returns whether it produced rows. Without the transaction
     /// and the timeout, a statement that still waits for a lock when its connection is abandoned could apply after
     /// later events, or keep a server process busy.
-    async fn execute_in_transaction(&self, statement: &str, values: &[&String]) -> Result<bool> {
+    async fn execute_and_check_for_rows(&self, statement: &str, values: &[&String]) -> Result<bool> {
         let begin = format!("BEGIN; SET LOCAL statement_timeout = {}", RESPONSE_TIMEOUT.as_millis());
         self.client.batch_execute(&begin).await?;
         let values: Vec<_> = values.iter().map(|value| (*value as &(dyn ToSql + Sync), Type::TEXT)).collect();
@@ -126,6 +127,6 @@ impl BrokerConnection for PostgresWriter {
                 (format!("INSERT INTO {table} {row}"), &[&time, &value])
             }
         };
-        self.execute_in_transaction(&statement, values).await.map(drop)
+        self.execute_and_check_for_rows(&statement, values).await.map(drop)
     }
 }

@@ -13,7 +13,7 @@ use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Search
 use zeroize::Zeroizing;
 
 use self::filter::{extract_login_names, fill_placeholders_escaped, parse_name_rules};
-use self::search::{IncompleteReason, MAX_SEARCH_ENTRIES, SearchOutcome, search_subtree, search_with_paging};
+use self::search::{IncompleteReason, MAX_SEARCH_ENTRIES, SearchOutcome, search_subtree, search_with_paging_fallback};
 
 /// Timeout for all directory requests of one login together.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -112,12 +112,12 @@ impl LdapDirectory {
                 tracing::debug!(%error, "a connection to the LDAP directory ended");
             }
         });
-        let result = self.authenticate(&mut ldap, name, password, count_attempt).await;
+        let result = self.authenticate_and_fetch_groups(&mut ldap, name, password, count_attempt).await;
         let _ = ldap.unbind().await;
         result
     }
 
-    async fn authenticate(
+    async fn authenticate_and_fetch_groups(
         &self,
         ldap: &mut Ldap,
         name: &str,
@@ -137,11 +137,11 @@ impl LdapDirectory {
             return Ok(None);
         }
         self.bind_lookup_account(ldap).await?;
-        let filter = self.build_group_filter(ldap, &user_entry, name).await?;
-        let groups = search_with_paging(ldap, &self.group_base, &filter, &["cn"])
+        let filter = self.verify_names_and_build_filter(ldap, &user_entry, name).await?;
+        let groups = search_with_paging_fallback(ldap, &self.group_base, &filter, &["cn"])
             .await
             .map_err(directory_error_at("search for groups"))?;
-        let groups = complete_group_names(groups).map_err(|problem| {
+        let groups = group_names_if_complete(groups).map_err(|problem| {
             tracing::warn!(dn = user_entry.dn, problem, "refused an LDAP login: the user's groups are not all known");
             let problem = format!("The groups of {} are not all known. {problem}", user_entry.dn);
             LdapLoginError::Refused(S3Error::with_message(Code::AccessDenied, problem))
@@ -190,7 +190,7 @@ impl LdapDirectory {
     /// Refuses the login if the search also finds other users. Users may be able to edit an attribute such as `mail`,
     /// so accepting the name could give them another user's groups, and skipping it could drop a group of their own
     /// whose policy has a Deny.
-    async fn name_identifies_user(&self, ldap: &mut Ldap, name: &str, dn: &str) -> Result<bool, LdapLoginError> {
+    async fn search_finds_only_this_user(&self, ldap: &mut Ldap, name: &str, dn: &str) -> Result<bool, LdapLoginError> {
         let entries = self.find_users(ldap, name, &[NO_ATTRIBUTES]).await?;
         let finds_user = entries.iter().any(|entry| entry.dn == dn);
         if finds_user && entries.len() > 1 {
@@ -208,7 +208,7 @@ impl LdapDirectory {
     ///
     /// The name as typed is not used, because `uid` ignores case and spaces but `memberUid` does not. A user could
     /// otherwise escape a group whose policy has a Deny by typing another spelling or an alias.
-    async fn build_group_filter(
+    async fn verify_names_and_build_filter(
         &self,
         ldap: &mut Ldap,
         user_entry: &SearchEntry,
@@ -230,7 +230,7 @@ impl LdapDirectory {
         }
         let mut filters = String::new();
         for name in names {
-            if name == typed_name || self.name_identifies_user(ldap, name, &user_entry.dn).await? {
+            if name == typed_name || self.search_finds_only_this_user(ldap, name, &user_entry.dn).await? {
                 let filter = fill_placeholders_escaped(self.group_filter.trim(), name, &user_entry.dn);
                 filters += &if filter.starts_with('(') { filter } else { format!("({filter})") };
             }
@@ -269,7 +269,7 @@ fn check_bind_result(dn: &str, result: Result<LdapResult, LdapError>) -> Result<
 
 /// Returns the sorted common names of a user's groups. Fails with the cause and its remedy if one may be missing,
 /// because that group might name a policy with a Deny.
-fn complete_group_names(SearchOutcome { entries, incomplete: gap }: SearchOutcome) -> Result<Vec<String>, String> {
+fn group_names_if_complete(SearchOutcome { entries, incomplete: gap }: SearchOutcome) -> Result<Vec<String>, String> {
     const NARROW: &str = "narrow --ldap-group-base or --ldap-group-filter";
     if let Some(gap) = gap {
         return Err(match gap {

@@ -46,7 +46,7 @@ pub(super) async fn search_subtree(
 
 /// Like [`search_subtree`], but repeats the search in pages if it reaches the server's limit. Pages are not the first choice,
 /// because a server can be configured to refuse them.
-pub(super) async fn search_with_paging(
+pub(super) async fn search_with_paging_fallback(
     ldap: &mut Ldap,
     base: &str,
     filter: &str,

@@ -111,7 +111,7 @@ fn es512_key_from_jwk(key: &Jwk) -> Option<VerificationKey> {
 
 impl VerificationKey {
     /// Returns a token's claims if this key has signed the token. Only the signature is checked, not the claims.
-    pub fn verify_signature(&self, token: &str) -> Option<TokenClaims> {
+    pub fn claims_if_signature_valid(&self, token: &str) -> Option<TokenClaims> {
         match self {
             Self::Common(key, algorithm) => {
                 let mut validation = Validation::new(*algorithm);

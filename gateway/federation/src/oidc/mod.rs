@@ -120,7 +120,7 @@ impl OidcClient {
         // A reinstalled provider may have a new key with the same ID or no ID, so retry with fresh keys.
         let mut result = Err(Code::InvalidIdentityToken.into());
         for max_age in [KEY_CACHE_TTL, MIN_FETCH_INTERVAL] {
-            let key = self.find_signing_key(&header, max_age).await?;
+            let key = self.find_or_fetch_signing_key(&header, max_age).await?;
             result = validate_token(token, &key, &self.settings);
             if !matches!(&result, Err(error) if error.code == Code::InvalidIdentityToken) {
                 break;
@@ -131,7 +131,11 @@ impl OidcClient {
 
     /// Returns the signing key with the header's key ID or, without an ID, the only key for its algorithm. Keys older
     /// than `max_age` are fetched again, subject to [`MIN_FETCH_INTERVAL`].
-    async fn find_signing_key(&self, header: &JwtHeader, max_age: Duration) -> Result<VerificationKey, S3Error> {
+    async fn find_or_fetch_signing_key(
+        &self,
+        header: &JwtHeader,
+        max_age: Duration,
+    ) -> Result<VerificationKey, S3Error> {
         let cached_key = |max_age: Duration| {
             let keys = self.keys.read().clone().filter(|keys| keys.fetched_at.elapsed() < max_age)?;
             header.find_key(&keys.keys)
@@ -232,7 +236,7 @@ impl OidcClient {
 /// Verifies a token's signature with `key`, checks its issuer, validity period and audience, and returns its claims.
 /// Does no I/O, but reads the clock.
 fn validate_token(token: &str, key: &VerificationKey, settings: &OidcSettings) -> Result<TokenClaims, S3Error> {
-    let claims = key.verify_signature(token).ok_or(Code::InvalidIdentityToken)?;
+    let claims = key.claims_if_signature_valid(token).ok_or(Code::InvalidIdentityToken)?;
     check_claims(&claims, &settings.issuer, Duration::from_millis(now_ms()).as_secs_f64())?;
     let audience_matches = claim_strings(&claims, "aud")
         .chain(claim_strings(&claims, "azp"))

@@ -10,12 +10,12 @@ use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
 use cairn_storage_api::meta::record::{BucketSetting, VersionSelector};
 use cairn_storage_api::meta::{Command, commands};
 
-use super::keys::list_keys_after;
+use super::keys::fetch_key_page_after;
 use super::state::ForkState;
 use crate::snapshots;
 use crate::step::{StepDeadline, history_rejection_to_s3};
 
-pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<AbortForkStep, S3Error> {
+pub async fn run_abort_fork_step(gateway: &Gateway, request: GatewayRequest) -> Result<AbortForkStep, S3Error> {
     let access = history::authorize_abort_fork(gateway, &request).await?;
     let fork_bucket = access.loaded_bucket();
     // Without an epoch, an interrupted step has already begun to delete the bucket.
@@ -34,7 +34,7 @@ pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<Ab
             &state.pin,
         )
         .await;
-        if !Box::pin(delete_fork_objects(&access)).await? {
+        if !Box::pin(try_empty_fork_within_step(&access)).await? {
             return Ok(AbortForkStep { done: false });
         }
         let deletion = Box::pin(access.submit_command(|bucket| Command::SealBucket { bucket })).await?.1;
@@ -45,11 +45,11 @@ pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<Ab
 }
 
 /// Deletes objects until the step is over. Returns whether the bucket is empty.
-async fn delete_fork_objects(access: &BucketAccess) -> Result<bool, S3Error> {
+async fn try_empty_fork_within_step(access: &BucketAccess) -> Result<bool, S3Error> {
     let deadline = StepDeadline::start();
     let mut after = None;
     while !deadline.has_passed() {
-        let keys = list_keys_after(access, after.as_deref()).await?;
+        let keys = fetch_key_page_after(access, after.as_deref()).await?;
         let Some(last) = keys.last() else { return Ok(true) };
         after = Some(last.clone());
         let target = |key: &String| {

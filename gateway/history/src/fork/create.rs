@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cairn_gateway_core::gate::{AuthorizedPass, BucketAccess};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
-use cairn_gateway_sse::inherit_bucket_keys;
+use cairn_gateway_sse::reseal_keys_for_other_bucket;
 use cairn_storage_api::meta::history::{HistoryCommand, HistoryPoint};
 use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
@@ -92,7 +92,7 @@ async fn reserve_and_create(
         Err(Rejection::NoSuchUser) => return Err(Code::AccessDenied.into()),
         Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     };
-    match create_in_group(source, pass, &entry, state).await {
+    match try_create_fork_in_group(source, pass, &entry, state).await {
         Ok(is_created) => Ok(is_created.then_some(entry)),
         Err(error) => {
             // If this fails too, the next request for the name cancels the reservation.
@@ -103,7 +103,7 @@ async fn reserve_and_create(
 }
 
 /// Returns false if a CreateBucket of the same owner has taken over the reservation.
-async fn create_in_group(
+async fn try_create_fork_in_group(
     source: &BucketAccess,
     pass: AuthorizedPass,
     entry: &DirectoryEntry,
@@ -117,7 +117,7 @@ async fn create_in_group(
     let keys = source_bucket
         .keys
         .as_ref()
-        .map(|keys| inherit_bucket_keys(keyring, source_bucket.entry.id, keys, keyring, entry.id));
+        .map(|keys| reseal_keys_for_other_bucket(keyring, source_bucket.entry.id, keys, keyring, entry.id));
     let settings = [
         (BucketSetting::OwnershipControls, gateway.settings().object_ownership.encode_unless_default()),
         (BucketSetting::Encryption, source_bucket.encryption.as_ref().map(|default| default.encode()).transpose()?),

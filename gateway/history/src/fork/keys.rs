@@ -8,7 +8,7 @@ use cairn_storage_api::meta::query::{ListEntry, ListFrom};
 use crate::diff::PAGE_LEN;
 
 /// Returns the next page of keys after `after`, which is empty only at the end.
-pub async fn list_keys_after(fork: &BucketAccess, after: Option<&str>) -> Result<Vec<String>, S3Error> {
+pub async fn fetch_key_page_after(fork: &BucketAccess, after: Option<&str>) -> Result<Vec<String>, S3Error> {
     let query = |bucket| {
         let from = after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
         queries::List { bucket, prefix: String::new(), delimiter: None, from, limit: PAGE_LEN }

@@ -24,8 +24,8 @@ use cairn_storage_api::meta::Rejection;
 use cairn_storage_api::meta::history::{HistoryCommand, HistoryPoint, KeyCopyOutcome, VersionDifference};
 use cairn_storage_api::meta::record::BucketSetting;
 
-pub use self::abort::abort_fork;
-use self::keys::list_keys_after;
+pub use self::abort::run_abort_fork_step;
+use self::keys::fetch_key_page_after;
 use self::state::ForkState;
 use super::diff::{self, DifferencePage, PAGE_LEN};
 use super::step::{MAX_ATTEMPTS, StepDeadline, history_rejection_to_s3, render_key_failure, submit_history_command};
@@ -46,7 +46,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
     // Authorization needs the moment, which is in the body.
     let NamedPoint { name, at: point } = input::read_json_body(gateway, &mut request, r#"{"name", "at"}"#).await?;
     request.trail.record_subject(AuditSubject::Bucket, &name);
-    let point = input::parse_point_parameter(&request, "at", point.as_deref().unwrap_or("now"))?;
+    let point = input::parse_and_audit_history_point(&request, "at", point.as_deref().unwrap_or("now"))?;
     if !bucket_name::is_valid(&name) {
         return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
     }
@@ -73,7 +73,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
     let failures = Vec::new();
     let mut fork =
         ForkJob { source: &source, target: &target, trail, state, copied_keys: 0, copied_bytes: 0, failures };
-    check_not_aborted(&target.loaded_bucket())?;
+    require_unaborted_fork_state(&target.loaded_bucket())?;
     let done = Box::pin(fork.copy_pages()).await.map_err(|error| match error.code {
         Code::NoSuchSnapshot => S3Error::with_message(
             Code::InvalidBucketState,
@@ -116,10 +116,10 @@ impl ForkJob<'_> {
             let DifferencePage { mut entries, next } =
                 diff::fetch_diff_page(self.source, None, &point, "", after, PAGE_LEN).await?;
             if attempt > 0 {
-                self.remove_copied_entries(&mut entries).await?;
+                self.retain_uncopied_entries(&mut entries).await?;
             }
             // The transfer is bound to the settings that are checked here.
-            check_not_aborted(&self.target.loaded_bucket())?;
+            require_unaborted_fork_state(&self.target.loaded_bucket())?;
             let mut transfer = KeyTransfer::new(self.source, self.target);
             let results = Box::pin(transfer.authorize_and_add_all(&entries, &point)).await?;
             for (entry, result) in entries.iter().zip(results) {
@@ -150,10 +150,10 @@ impl ForkJob<'_> {
     }
 
     /// Removes the entries that an interrupted or concurrent step has copied. Nothing else writes to the fork.
-    async fn remove_copied_entries(&self, entries: &mut Vec<VersionDifference>) -> Result<(), S3Error> {
+    async fn retain_uncopied_entries(&self, entries: &mut Vec<VersionDifference>) -> Result<(), S3Error> {
         let mut after = self.state.after.clone();
         while entries.last().is_some_and(|last| after.as_ref().is_none_or(|after| *after < last.key)) {
-            let mut keys = list_keys_after(self.target, after.as_deref()).await?;
+            let mut keys = fetch_key_page_after(self.target, after.as_deref()).await?;
             entries.retain(|entry| keys.binary_search(&entry.key).is_err());
             let Some(last) = keys.pop() else { break };
             after = Some(last);
@@ -175,7 +175,7 @@ impl ForkJob<'_> {
             result.map_err(history_rejection_to_s3)?;
         }
         let new_setting = |fork_bucket: &Bucket| {
-            let stored = check_not_aborted(fork_bucket)?;
+            let stored = require_unaborted_fork_state(fork_bucket)?;
             // A concurrent step may be further on.
             let after = stored.after.clone().max(self.state.after.clone());
             (!is_done).then(|| ForkState { after, ..stored }.encode()).transpose()
@@ -185,7 +185,7 @@ impl ForkJob<'_> {
 }
 
 /// Returns the state of a fork that can still be finished.
-fn check_not_aborted(fork_bucket: &Bucket) -> Result<ForkState, S3Error> {
+fn require_unaborted_fork_state(fork_bucket: &Bucket) -> Result<ForkState, S3Error> {
     let state = ForkState::from_bucket(fork_bucket)?;
     let name = &fork_bucket.entry.name;
     if state.is_aborted {

@@ -57,7 +57,7 @@ pub(super) fn tag_condition_facts(input: &IamCallInput<'_>) -> Result<ConditionF
         return Err(validation_error("TagKeys can have at most 50 keys of up to 128 characters."));
     }
     facts.extend(removed.into_iter().map(|key| (abac::TAG_KEYS.to_owned(), key.to_owned())));
-    if let Some((entity, name)) = authorization_subject(input) {
+    if let Some((entity, name)) = existing_non_root_target(input) {
         facts.extend(abac::entity_tag_facts(&input.entity_details(entity, name).tags));
     }
     Ok(facts)
@@ -66,7 +66,7 @@ pub(super) fn tag_condition_facts(input: &IamCallInput<'_>) -> Result<ConditionF
 /// Returns the target's name, path and tags as authorization saw them. The root group applies the command only if they
 /// have not changed since then.
 pub(super) fn authorized_entity(input: &IamCallInput<'_>) -> Option<Box<AuthorizedEntity>> {
-    let (entity, name) = authorization_subject(input)?;
+    let (entity, name) = existing_non_root_target(input)?;
     let EntityDetails { path, tags, .. } = input.entity_details(entity, name);
     let tags = abac::uses_entity_tags(input.caller.rights()).then(|| tags.clone());
     let user = input.require_non_root_user(name).ok().filter(|_| entity == IamEntityKind::User).map(|user| user.id);
@@ -74,7 +74,7 @@ pub(super) fn authorized_entity(input: &IamCallInput<'_>) -> Option<Box<Authoriz
 }
 
 /// Returns the entity that the request is authorized against, if it exists and is not root.
-fn authorization_subject<'a>(input: &IamCallInput<'a>) -> Option<(IamEntityKind, &'a str)> {
+fn existing_non_root_target<'a>(input: &IamCallInput<'a>) -> Option<(IamEntityKind, &'a str)> {
     let user = match input.target {
         ActionTarget::Caller | ActionTarget::Account | ActionTarget::New(_) | ActionTarget::All(_) => return None,
         ActionTarget::Group | ActionTarget::Role | ActionTarget::Policy | ActionTarget::Provider => {

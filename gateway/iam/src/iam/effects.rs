@@ -88,7 +88,7 @@ impl AuthorizedAdminCall<'_> {
                 false => entity_arn(entity, new_path.unwrap_or(&details.path), new_name.unwrap_or(name)),
             };
             let facts = abac::entity_tag_facts(&details.tags);
-            gate::check_iam_name_not_denied(
+            gate::check_iam_equivalent_not_denied(
                 self.gateway,
                 self.request,
                 self.caller,

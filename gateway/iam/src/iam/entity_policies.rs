@@ -107,10 +107,10 @@ pub(super) fn list_attached_policies(
 }
 
 /// Handles `PutUserPolicy`, `PutGroupPolicy` and `PutRolePolicy`, which set an inline policy.
-pub(super) fn put_inline_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn put_inline_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let holder = find_policy_holder(input)?.holder;
     let name = validate_entity_name(input.required_name_param("PolicyName")?)?;
-    Ok(RootCommand::SetInline { holder, name, text: Some(policies::parse_policy_document(input)?) })
+    Ok(RootCommand::SetInline { holder, name, text: Some(policies::validated_policy_document_param(input)?) })
 }
 
 /// Handles `GetUserPolicy`, `GetGroupPolicy` and `GetRolePolicy`, which return an inline policy.
@@ -143,7 +143,7 @@ pub(super) fn list_inline_policies(
 }
 
 /// Handles `DeleteUserPolicy`, `DeleteGroupPolicy` and `DeleteRolePolicy`, which remove an inline policy.
-pub(super) fn delete_inline_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_inline_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let entity = find_policy_holder(input)?;
     let name = entity.find_inline_policy(input)?.0.to_owned();
     Ok(RootCommand::SetInline { holder: entity.holder, name, text: None })

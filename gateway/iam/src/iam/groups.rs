@@ -67,12 +67,12 @@ pub(super) fn delete_group_command(input: &IamCallInput<'_>) -> Result<RootComma
 }
 
 /// Handles `AddUserToGroup`.
-pub(super) fn add_user_to_group(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn add_user_to_group_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(set_member_command(input.requested_group()?, input.requested_user()?, true))
 }
 
 /// Handles `RemoveUserFromGroup`.
-pub(super) fn remove_user_from_group(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn remove_user_from_group_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let group = input.requested_group()?;
     let user = input.requested_user()?;
     match group.members.contains(&user.id) {

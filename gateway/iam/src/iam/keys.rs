@@ -13,11 +13,11 @@ use super::change::IamChange;
 use super::input::{IamCallInput, no_such_entity};
 use super::users::has_first_key;
 use crate::form::validation_error;
-use crate::identities::{check_own_key_policies, parse_expiry, validated_policy_text};
+use crate::identities::{check_key_policies_total_len, parse_expiry, validated_policy_text};
 
 /// Handles `CreateAccessKey`. The parameters `Description`, `Expiration` and `PolicyDocument` are Cairn extensions. They
 /// can only restrict the key, so they need no further permission.
-pub(super) fn create_access_key(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_access_key(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let user = input.user_or_caller()?;
     let (access_key, secret_key) = generate_key_pair();
     // An empty restriction is an error, not an unrestricted key.
@@ -33,7 +33,7 @@ pub(super) fn create_access_key(input: &IamCallInput<'_>) -> Result<IamChange, S
         return Err(validation_error(format!("Description can have at most {MAX_KEY_DESCRIPTION_LEN} bytes.")));
     }
     if key.policy.is_some() && user.id == input.caller.id && !input.caller.is_root() {
-        check_own_key_policies(input.table, &key)?;
+        check_key_policies_total_len(input.table, &key)?;
     }
     let name = user.name.clone();
     Ok(IamChange::for_new_entity(
@@ -70,7 +70,7 @@ pub(super) fn check_new_key_lifetime(
 }
 
 /// Handles `ListAccessKeys`. The list includes the user's first key, which was created with the user. A key that cannot
-/// be used now, for any reason, is shown as inactive. The Cairn extension `Details` adds the fields that [`create_access_key`]
+/// be used now, for any reason, is shown as inactive. The Cairn extension `Details` adds the fields that [`plan_create_access_key`]
 /// takes, percent-encoded where they are free text.
 pub(super) fn list_access_keys(
     input: &IamCallInput<'_>,
@@ -106,7 +106,7 @@ pub(super) fn list_access_keys(
 }
 
 /// Handles `UpdateAccessKey`.
-pub(super) fn update_access_key(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn set_key_status_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let access_key = find_additional_key(input)?.access_key.clone();
     let disabled = match input.required_param("Status")? {
         "Active" => false,
@@ -120,7 +120,7 @@ pub(super) fn update_access_key(input: &IamCallInput<'_>) -> Result<RootCommand,
 }
 
 /// Handles `DeleteAccessKey`.
-pub(super) fn delete_access_key(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_access_key_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(RootCommand::RemoveKey { access_key: find_additional_key(input)?.access_key.clone() })
 }
 

@@ -17,16 +17,19 @@ use super::{details, lookup};
 use crate::identities::{validate_entity_name, validated_policy_text};
 
 /// Returns the validated `PolicyDocument` parameter.
-pub(super) fn parse_policy_document(input: &IamCallInput<'_>) -> Result<String, S3Error> {
+pub(super) fn validated_policy_document_param(input: &IamCallInput<'_>) -> Result<String, S3Error> {
     validated_policy_text(input.required_param("PolicyDocument")?.as_bytes(), PolicyKind::Identity)
 }
 
 /// Handles `CreatePolicy`.
-pub(super) fn create_policy(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_policy(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let name = validate_entity_name(input.required_name_param("PolicyName")?)?;
     let description = details::parse_description(input)?.unwrap_or_default();
-    let new =
-        NewEntity::Policy { name: name.clone(), text: parse_policy_document(input)?, description: description.clone() };
+    let new = NewEntity::Policy {
+        name: name.clone(),
+        text: validated_policy_document_param(input)?,
+        description: description.clone(),
+    };
     let (command, details) = details::create_entity_command(input, new)?;
     Ok(IamChange::for_new_entity(command, "Policy", move |document, created_ms, _| {
         let details = &EntityDetails { description, ..details };

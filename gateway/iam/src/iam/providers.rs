@@ -16,7 +16,7 @@ use crate::form::validation_error;
 const THUMBPRINT_LEN: usize = 40;
 
 /// Handles `CreateOpenIDConnectProvider`.
-pub(super) fn create_provider(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_provider(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let name = provider_name_from_url(input)?.to_owned();
     let arn = input.resource_arn()?;
     let client_ids = input
@@ -77,12 +77,12 @@ pub(super) fn delete_provider_command(input: &IamCallInput<'_>) -> Result<RootCo
 }
 
 /// Handles `AddClientIDToOpenIDConnectProvider`.
-pub(super) fn add_client_id(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn add_client_id_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     change_provider_command(input, ProviderChange::AddClientId(validate_client_id(input.required_param("ClientID")?)?))
 }
 
 /// Handles `RemoveClientIDFromOpenIDConnectProvider`.
-pub(super) fn remove_client_id(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn remove_client_id_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     change_provider_command(
         input,
         ProviderChange::RemoveClientId(validate_client_id(input.required_param("ClientID")?)?),

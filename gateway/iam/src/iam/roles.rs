@@ -19,7 +19,7 @@ use crate::identities::{validate_entity_name, validated_policy_text};
 const MAX_SESSION_SECONDS_RANGE: std::ops::RangeInclusive<u32> = 3_600..=43_200;
 
 /// Handles `CreateRole`.
-pub(super) fn create_role(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_role(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let name = validate_entity_name(input.required_name_param("RoleName")?)?;
     if name.len() > 64 {
         return Err(validation_error("A role name can have at most 64 characters."));
@@ -64,7 +64,7 @@ pub(super) fn list_roles(input: &IamCallInput<'_>, document: &mut XmlDocument) -
 }
 
 /// Handles `UpdateRoleDescription`.
-pub(super) fn update_role_description(
+pub(super) fn plan_update_role_description(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
@@ -88,7 +88,7 @@ pub(super) fn update_role_command(
 }
 
 /// Handles `UpdateAssumeRolePolicy`.
-pub(super) fn update_trust_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn update_trust_policy_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let change = RoleChange { trust: Some(parse_trust_policy(input, "PolicyDocument")?), ..RoleChange::default() };
     Ok(RootCommand::SetRole { name: input.requested_role()?.name.clone(), change })
 }
@@ -106,7 +106,7 @@ pub(super) fn delete_role_command(input: &IamCallInput<'_>) -> Result<RootComman
 }
 
 /// Writes the empty XML list `list`, for resources that roles never have in Cairn, such as instance profiles.
-pub(super) fn write_empty_list(
+pub(super) fn require_role_and_write_empty_list(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
     list: &'static str,

@@ -72,21 +72,21 @@ rows! {
     STS AssumeRoleWithLDAPIdentity Caller
         ("LDAPUsername" "LDAPPassword" "Policy" "DurationSeconds") IssueCredentials(StsAction::AssumeRoleWithLdapIdentity);
 
-    IAM CreateUser New[User] ("UserName" "Path" "Tags" "OwnBuckets") CreateEntity(users::create_user);
+    IAM CreateUser New[User] ("UserName" "Path" "Tags" "OwnBuckets") CreateEntity(users::plan_create_user);
     IAM UpdateUser User ("UserName" "NewUserName" "NewPath") BuildCommand(details::rename_entity_command);
     IAM GetUser User ("UserName") WriteResult(users::get_user);
     IAM ListUsers All[User] ("PathPrefix" "Marker" "MaxItems") WriteResult(users::list_users);
     IAM DeleteUser User ("UserName") BuildCommand(users::delete_user_command);
 
-    IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") CreateEntity(keys::create_access_key);
+    IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") CreateEntity(keys::plan_create_access_key);
     IAM ListAccessKeys User ("UserName" "Marker" "MaxItems" "Details") WriteResult(keys::list_access_keys);
-    IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") BuildCommand(keys::update_access_key);
-    IAM DeleteAccessKey User ("UserName" "AccessKeyId") BuildCommand(keys::delete_access_key);
+    IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") BuildCommand(keys::set_key_status_command);
+    IAM DeleteAccessKey User ("UserName" "AccessKeyId") BuildCommand(keys::delete_access_key_command);
 
-    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy_command);
     IAM GetUserPolicy User ("UserName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
-    IAM DeleteUserPolicy User ("UserName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM DeleteUserPolicy User ("UserName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy_command);
     IAM AttachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
     IAM DetachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
@@ -96,47 +96,47 @@ rows! {
     IAM GetGroup Group ("GroupName" "Marker" "MaxItems") WriteResult(groups::get_group);
     IAM ListGroups All[Group] ("PathPrefix" "Marker" "MaxItems") WriteResult(groups::list_groups);
     IAM DeleteGroup Group ("GroupName") BuildCommand(groups::delete_group_command);
-    IAM AddUserToGroup Group ("GroupName" "UserName") BuildCommand(groups::add_user_to_group);
-    IAM RemoveUserFromGroup Group ("GroupName" "UserName") BuildCommand(groups::remove_user_from_group);
+    IAM AddUserToGroup Group ("GroupName" "UserName") BuildCommand(groups::add_user_to_group_command);
+    IAM RemoveUserFromGroup Group ("GroupName" "UserName") BuildCommand(groups::remove_user_from_group_command);
     IAM ListGroupsForUser User ("UserName" "Marker" "MaxItems") WriteResult(groups::list_groups_for_user);
 
-    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy_command);
     IAM GetGroupPolicy Group ("GroupName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
-    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy_command);
     IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
     IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
     IAM CreateRole New[Role] ("RoleName" "AssumeRolePolicyDocument" "Description" "MaxSessionDuration" "Path" "Tags")
-        CreateEntity(roles::create_role);
+        CreateEntity(roles::plan_create_role);
     IAM GetRole Role ("RoleName") WriteResult(roles::get_role);
     IAM ListRoles All[Role] ("PathPrefix" "Marker" "MaxItems") WriteResult(roles::list_roles);
     IAM UpdateRole Role ("RoleName" "Description" "MaxSessionDuration") WriteResult(roles::update_role_command);
-    IAM UpdateRoleDescription Role ("RoleName" "Description") WriteResult(roles::update_role_description);
-    IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") BuildCommand(roles::update_trust_policy);
+    IAM UpdateRoleDescription Role ("RoleName" "Description") WriteResult(roles::plan_update_role_description);
+    IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") BuildCommand(roles::update_trust_policy_command);
     IAM DeleteRole Role ("RoleName") BuildCommand(roles::delete_role_command);
 
-    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy_command);
     IAM GetRolePolicy Role ("RoleName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
     IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
-    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy_command);
     IAM AttachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::attach_policy_command);
     IAM DetachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::detach_policy_command);
     IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
-    IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") CreateEntity(policies::create_policy);
+    IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") CreateEntity(policies::plan_create_policy);
     IAM GetPolicy Policy ("PolicyArn") WriteResult(policies::get_policy);
     IAM ListPolicies All[Policy] ("Scope" "OnlyAttached" "PathPrefix" "PolicyUsageFilter" "Marker" "MaxItems")
         WriteResult(policies::list_policies);
     IAM ListEntitiesForPolicy Policy ("PolicyArn" "EntityFilter" "PathPrefix" "PolicyUsageFilter" "Marker" "MaxItems")
         WriteResult(policies::list_entities_for_policy);
     IAM DeletePolicy Policy ("PolicyArn") BuildCommand(policies::delete_policy_command);
-    IAM CreatePolicyVersion Policy ("PolicyArn" "PolicyDocument" "SetAsDefault") CreateEntity(versions::create_policy_version);
+    IAM CreatePolicyVersion Policy ("PolicyArn" "PolicyDocument" "SetAsDefault") CreateEntity(versions::plan_create_policy_version);
     IAM GetPolicyVersion Policy ("PolicyArn" "VersionId") WriteResult(versions::get_policy_version);
     IAM ListPolicyVersions Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(versions::list_policy_versions);
-    IAM SetDefaultPolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::set_default_policy_version);
-    IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::delete_policy_version);
+    IAM SetDefaultPolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::set_default_version_command);
+    IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::delete_policy_version_command);
     IAM SimulatePrincipalPolicy PolicySource ("PolicySourceArn" "ActionNames" "ResourceArns" "ContextEntries") WriteResult(simulate::simulate_principal_policy);
 
     IAM TagUser User ("UserName" "Tags") BuildCommand(details::update_tags_command);
@@ -151,14 +151,14 @@ rows! {
 
     IAM GetAccountSummary Account () WriteResult(account::get_account_summary);
 
-    IAM CreateOpenIDConnectProvider New[Provider] ("Url" "ClientIDList" "ThumbprintList" "Tags") CreateEntity(providers::create_provider);
+    IAM CreateOpenIDConnectProvider New[Provider] ("Url" "ClientIDList" "ThumbprintList" "Tags") CreateEntity(providers::plan_create_provider);
     IAM GetOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") WriteResult(providers::get_provider);
     IAM ListOpenIDConnectProviders Account () WriteResult(providers::list_providers);
     IAM DeleteOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") BuildCommand(providers::delete_provider_command);
     IAM AddClientIDToOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
-        BuildCommand(providers::add_client_id);
+        BuildCommand(providers::add_client_id_command);
     IAM RemoveClientIDFromOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
-        BuildCommand(providers::remove_client_id);
+        BuildCommand(providers::remove_client_id_command);
     IAM UpdateOpenIDConnectProviderThumbprint Provider ("OpenIDConnectProviderArn" "ThumbprintList")
         BuildCommand(providers::set_thumbprints_command);
     IAM TagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "Tags") BuildCommand(details::update_tags_command);
@@ -168,16 +168,16 @@ rows! {
 
     // Always empty. Clients call this before they delete a role.
     IAM ListInstanceProfilesForRole Role ("RoleName" "Marker" "MaxItems")
-        WriteResult(|input, out| roles::write_empty_list(input, out, "InstanceProfiles"));
+        WriteResult(|input, out| roles::require_role_and_write_empty_list(input, out, "InstanceProfiles"));
 
     // Always empty. Clients call these before they delete a user.
-    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") WriteResult(|input, out| users::write_empty_list(input, out, "MFADevices"));
+    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") WriteResult(|input, out| users::require_user_and_write_empty_list(input, out, "MFADevices"));
     IAM ListSSHPublicKeys User ("UserName" "Marker" "MaxItems")
-        WriteResult(|input, out| users::write_empty_list(input, out, "SSHPublicKeys"));
+        WriteResult(|input, out| users::require_user_and_write_empty_list(input, out, "SSHPublicKeys"));
     IAM ListSigningCertificates User ("UserName" "Marker" "MaxItems")
-        WriteResult(|input, out| users::write_empty_list(input, out, "Certificates"));
+        WriteResult(|input, out| users::require_user_and_write_empty_list(input, out, "Certificates"));
     IAM ListServiceSpecificCredentials User ("UserName" "ServiceName" "Marker" "MaxItems")
-        WriteResult(|input, out| users::write_empty_list(input, out, "ServiceSpecificCredentials"));
+        WriteResult(|input, out| users::require_user_and_write_empty_list(input, out, "ServiceSpecificCredentials"));
     IAM ListVirtualMFADevices Account ("AssignmentStatus" "Marker" "MaxItems") WriteResult(account::list_virtual_mfa_devices);
     IAM GetLoginProfile User ("UserName") BuildCommand(users::reject_login_profile);
     IAM DeleteLoginProfile User ("UserName") BuildCommand(users::reject_login_profile);

@@ -27,7 +27,7 @@ pub(super) fn has_first_key(user: &UserRecord) -> bool {
 
 /// Handles `CreateUser`. The parameter `OwnBuckets`, which lets the user create and list buckets without a policy, is a
 /// Cairn extension.
-pub(super) fn create_user(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_user(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let mut user = new_user_with_random_keys(NewUser {
         name: input.required_name_param("UserName")?.to_owned(),
         ..NewUser::default()
@@ -102,7 +102,7 @@ pub(super) fn get_caller_identity(
 
 /// Writes an empty list, for resources that users never have in Cairn. Clients list such resources before they delete a
 /// user.
-pub(super) fn write_empty_list(
+pub(super) fn require_user_and_write_empty_list(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
     list: &'static str,

@@ -19,11 +19,14 @@ struct PolicyVersionView<'a> {
 }
 
 /// Handles `CreatePolicyVersion`.
-pub(super) fn create_policy_version(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+pub(super) fn plan_create_policy_version(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
     let name = lookup::modifiable_policy_name(input)?.to_owned();
     let is_default = input.bool_param("SetAsDefault")?;
-    let command =
-        RootCommand::AddPolicyVersion { name, text: policies::parse_policy_document(input)?, as_default: is_default };
+    let command = RootCommand::AddPolicyVersion {
+        name,
+        text: policies::validated_policy_document_param(input)?,
+        as_default: is_default,
+    };
     Ok(IamChange::for_new_entity(command, "PolicyVersion", move |document, created_ms, number| {
         write_version(document, &PolicyVersionView { number, text: "", created_ms, is_default });
     }))
@@ -59,7 +62,7 @@ pub(super) fn list_policy_versions(
 }
 
 /// Handles `SetDefaultPolicyVersion`.
-pub(super) fn set_default_policy_version(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn set_default_version_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(RootCommand::SetDefaultPolicyVersion {
         name: lookup::modifiable_policy_name(input)?.to_owned(),
         version: requested_version(input)?.number,
@@ -67,7 +70,7 @@ pub(super) fn set_default_policy_version(input: &IamCallInput<'_>) -> Result<Roo
 }
 
 /// Handles `DeletePolicyVersion`.
-pub(super) fn delete_policy_version(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn delete_policy_version_command(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let name = lookup::modifiable_policy_name(input)?.to_owned();
     let version = requested_version(input)?;
     match version.is_default {

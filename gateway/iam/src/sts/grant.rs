@@ -91,10 +91,10 @@ pub(crate) async fn issue_credentials(
     }
     let mut session = match (sts_action, signer) {
         (StsAction::AssumeRoleWithWebIdentity, _) => {
-            web_identity::create_web_identity_session(gateway, request, params, requested, document).await?
+            web_identity::verify_token_and_create_session(gateway, request, params, requested, document).await?
         }
         (StsAction::AssumeRoleWithLdapIdentity, _) => {
-            ldap::create_ldap_session(gateway, request, params, requested, document).await?
+            ldap::log_in_and_create_ldap_session(gateway, request, params, requested, document).await?
         }
         (StsAction::GetFederationToken, Some(signer)) => {
             create_federated_session(gateway, request, signer, optional_param(params, "Name"), requested, document)
@@ -109,9 +109,9 @@ pub(crate) async fn issue_credentials(
         }
         (_, None) => return Err(Code::MissingAuthenticationToken.into()),
     };
-    check_subject_duration(gateway, sts_action, request, &session).await?;
+    authorize_subject_session_duration(gateway, sts_action, request, &session).await?;
     // Checked only after authorization, so that a rejected caller does not learn which policies exist.
-    if gateway.users().find_policies_by_arn(&policy_arns).await?.is_none() {
+    if gateway.users().find_all_policies_or_refresh(&policy_arns).await?.is_none() {
         return Err(S3Error::with_message(Code::MalformedPolicyDocument, "One of the PolicyArns does not exist."));
     }
     session.extras.policy_arns = policy_arns;
@@ -135,7 +135,7 @@ pub(crate) async fn issue_credentials(
 
 /// Lets the policies that a token or an LDAP directory selects deny their own session, as in MinIO. They are evaluated
 /// only if one tests `sts:DurationSeconds`, so that a broad Deny that was written for S3 does not prevent logins.
-async fn check_subject_duration(
+async fn authorize_subject_session_duration(
     gateway: &Gateway,
     sts_action: StsAction,
     request: &GatewayRequest,
@@ -155,7 +155,7 @@ async fn check_subject_duration(
     let seconds = session.expires_ms.saturating_sub(session.began_ms).div_ceil(1000);
     let mut facts = session.condition_keys();
     facts.push((gate::SESSION_DURATION_KEY.to_owned(), seconds.to_string()));
-    gate::authorize_own_session_as(gateway, request, &subject, action, "*", &facts)
+    gate::check_own_session_not_denied_as(gateway, request, &subject, action, "*", &facts)
 }
 
 /// Creates a session with the caller's own identity, as `GetSessionToken` and MinIO's `AssumeRole` do.
@@ -183,7 +183,7 @@ async fn create_caller_session(
         ));
     }
     let facts = [requested.duration_condition_entry(default_seconds)];
-    gate::authorize_own_session_as(gateway, request, caller, action, requested.role_arn.unwrap_or("*"), &facts)?;
+    gate::check_own_session_not_denied_as(gateway, request, caller, action, requested.role_arn.unwrap_or("*"), &facts)?;
     let mut seconds = requested.validated_duration_seconds(default_seconds, max_seconds)?;
     if caller.is_root() && matches!(sts_action, StsAction::GetSessionToken) {
         seconds = seconds.min(HOUR_SECONDS);

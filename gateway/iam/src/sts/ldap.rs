@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use cairn_gateway_core::claims::mark_key_unknown;
+use cairn_gateway_core::claims::unknown_key_fact_if_unused;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::names::policy_name_for_group;
@@ -37,7 +37,7 @@ const MAX_CREDENTIAL_LEN: usize = 256;
 /// The condition key for the login name as the directory spells it.
 const USER_NAME_KEY: &str = "ldap:username";
 
-pub(super) async fn create_ldap_session(
+pub(super) async fn log_in_and_create_ldap_session(
     gateway: &Gateway,
     request: &GatewayRequest,
     params: &RequestParams,
@@ -103,7 +103,7 @@ pub(super) async fn create_ldap_session(
     let mut facts = vec![("ldap:user".to_owned(), dn.clone())];
     facts.push(match login {
         Some(login) => (USER_NAME_KEY.to_owned(), login),
-        None => mark_key_unknown(USER_NAME_KEY, &rights.user).ok_or_else(unknown_user_name_error)?,
+        None => unknown_key_fact_if_unused(USER_NAME_KEY, &rights.user).ok_or_else(unknown_user_name_error)?,
     });
     Ok(StsSession {
         facts,

@@ -89,7 +89,7 @@ impl ConsoleLogin {
         hex::encode(self.id)
     }
 
-    pub fn has_csrf_token(&self, token: &[u8]) -> bool {
+    pub fn matches_csrf_token(&self, token: &[u8]) -> bool {
         self.csrf_token().as_bytes().ct_eq(token).into()
     }
 
@@ -169,7 +169,7 @@ impl ConsoleLogin {
     ///
     /// # Errors
     /// `AccessDenied` if the login's access key is gone; `InternalError` if there is no master key.
-    pub async fn presign(
+    pub async fn build_presigned_query(
         &self,
         gateway: &Gateway,
         request: &RequestToSign<'_>,

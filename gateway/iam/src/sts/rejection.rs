@@ -105,7 +105,7 @@ mod tests {
             .seal_into_credentials(&test_gateway_settings().keyring)
             .unwrap();
         let signer = SignerCredentials::new(&expired.access_key, Some(expired.token)).unwrap();
-        let trail = AuditLog::default().begin_traced_trail("id", None, &http::HeaderMap::new(), &[]);
+        let trail = AuditLog::default().begin_trail_even_without_log("id", None, &http::HeaderMap::new(), &[]);
         let error = resolve_and_record_signer(&signer, &gateway, &trail).await.err().unwrap();
         assert_eq!(error.code, Code::ExpiredToken);
         let traced = trail.to_traced_request().unwrap();

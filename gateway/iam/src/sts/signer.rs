@@ -29,7 +29,7 @@ pub async fn resolve_signer(signer: &SignerCredentials, gateway: &Gateway) -> Re
     let arns = &session.extras.policy_arns;
     // A federated user without session policies gets none of the issuing user's permissions.
     if inline.is_some() || !arns.is_empty() || caller.is_federated() {
-        let managed = Box::pin(gateway.users().find_policies_by_arn(arns)).await?.ok_or_else(unknown)?;
+        let managed = Box::pin(gateway.users().find_all_policies_or_refresh(arns)).await?.ok_or_else(unknown)?;
         caller = caller.with_rights(caller.rights().restricted_by_policies(inline, managed, &signer.access_key));
     }
     Ok(Arc::new(CachedAccessKey::for_session(caller.into(), session.secret_key, session.expires_ms)))
@@ -114,7 +114,7 @@ pub(super) async fn resolve_issuer(
             Ok(find_issuing_key(gateway, session_issuer, session).await?.map(|cached_key| cached_key.caller.clone()))
         }
         SessionIssuer::IamProvider { name, created_ms } => {
-            let provider = gateway.users().find_oidc_provider(name).await?;
+            let provider = gateway.users().find_oidc_provider_or_refresh(name).await?;
             Ok(provider.filter(|provider| provider.created_ms == *created_ms).map(|_| CallerIdentity::anonymous()))
         }
         SessionIssuer::Provider { issuer } => {

@@ -34,7 +34,7 @@ pub(super) const MAX_POLICIES: usize = 200;
 
 /// Handles `AssumeRoleWithWebIdentity`: assumes the requested role of this cluster or, if none is requested, creates a
 /// session with the policies that the token names.
-pub(super) async fn create_web_identity_session(
+pub(super) async fn verify_token_and_create_session(
     gateway: &Gateway,
     request: &GatewayRequest,
     params: &RequestParams,

@@ -57,7 +57,7 @@ pub async fn locate_pieces_once(
     let lookups: HashSet<_> =
         assignments.iter().flatten().copied().filter(|(disk, _)| member_set.contains(disk)).collect();
     let mut bad_blocks = HashMap::new();
-    let states = query_piece_states(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await;
+    let states = fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await;
     let piece = |&(disk, id): &(DiskId, ChunkId)| ProbedPiece {
         disk,
         id,
@@ -86,7 +86,7 @@ pub async fn locate_pieces_once(
         }
         let mut others: HashMap<ChunkId, Vec<ProbedPiece>> = HashMap::new();
         for ((disk, id), state) in
-            query_piece_states(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await
+            fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await
         {
             others.entry(id.chunk_id()).or_default().push(ProbedPiece { disk, id, state });
         }
@@ -114,13 +114,13 @@ fn assigned_pieces(map: &ClusterMap, chunk: ChunkId) -> Vec<(DiskId, ChunkId)> {
 
 /// Returns the state of each piece on the disk it is paired with. Adds the bad-block masks of corrupt pieces to
 /// `bad_blocks`.
-async fn query_piece_states(
+async fn fetch_states_and_bad_blocks(
     client: &Client,
     pairs: Vec<(DiskId, ChunkId)>,
     verify: bool,
     bad_blocks: &mut BadBlocks,
 ) -> HashMap<(DiskId, ChunkId), PieceState> {
-    let mut states = fetch_piece_states(client, pairs).await;
+    let mut states = fetch_recorded_piece_states(client, pairs).await;
     if verify {
         let exists = |state: &PieceState| matches!(state, PieceState::Whole | PieceState::Corrupt);
         let existing: Vec<_> = states.iter().filter(|(_, (state, _))| exists(state)).map(|(place, _)| *place).collect();
@@ -129,7 +129,7 @@ async fn query_piece_states(
         // The disks now know which blocks are bad.
         let corrupt =
             verified.iter().filter(|(_, state)| *state == PieceState::Corrupt).map(|(place, _)| *place).collect();
-        let masks = fetch_piece_states(client, corrupt).await;
+        let masks = fetch_recorded_piece_states(client, corrupt).await;
         for (place, state) in verified {
             states.insert(place, (state, masks.get(&place).and_then(|(_, mask)| *mask)));
         }
@@ -143,7 +143,7 @@ async fn query_piece_states(
 }
 
 /// Queries the disks for each copy's recorded state and, if the copy is corrupt, its bad blocks. Reads no chunk data.
-async fn fetch_piece_states(
+async fn fetch_recorded_piece_states(
     client: &Client,
     pairs: Vec<(DiskId, ChunkId)>,
 ) -> HashMap<(DiskId, ChunkId), (PieceState, Option<u128>)> {

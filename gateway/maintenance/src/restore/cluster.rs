@@ -8,12 +8,12 @@ use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, GroupId};
-use cairn_storage_erasure::locate::{SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{SearchScope, query_disks_for_pieces};
 use futures::future::BoxFuture;
 
 use crate::{copies, fsck};
 
-/// The number of chunks that [`fsck_chunk_page`] examines.
+/// The number of chunks that [`fsck_page_and_maybe_queue_repair`] examines.
 const PAGE_SIZE: u32 = 1_000;
 
 /// Checks the chunks with hashes above `after` as fsck does, without reading them. With `repair`, queues the incomplete
@@ -22,16 +22,16 @@ const PAGE_SIZE: u32 = 1_000;
 /// # Errors
 /// `after` is not a hash, or the group does not respond.
 #[inline(never)]
-pub fn fsck_chunk_page<'a>(
+pub fn fsck_page_and_maybe_queue_repair<'a>(
     client: &'a Client,
     group: GroupId,
     after: Option<&'a str>,
     repair: bool,
 ) -> BoxFuture<'a, Result<RestoreCheckPage, S3Error>> {
-    Box::pin(fsck_chunk_page_unboxed(client, group, after, repair))
+    Box::pin(fsck_and_maybe_repair_unboxed(client, group, after, repair))
 }
 
-async fn fsck_chunk_page_unboxed(
+async fn fsck_and_maybe_repair_unboxed(
     client: &Client,
     group: GroupId,
     after: Option<&str>,
@@ -45,7 +45,7 @@ async fn fsck_chunk_page_unboxed(
     let mut present = Vec::new();
     let mut incomplete = Vec::new();
     // For each absent chunk, `copies::locate_pieces` would search all disks.
-    for (id, located) in ids.iter().zip(locate_pieces(client, &map, &ids, SearchScope::Rows).await) {
+    for (id, located) in ids.iter().zip(query_disks_for_pieces(client, &map, &ids, SearchScope::Rows).await) {
         if map.layout.uses_ranges() && located.pieces.is_empty() { incomplete.push(id.hash) } else { present.push(*id) }
     }
     let mut complete = 0;
@@ -61,7 +61,7 @@ async fn fsck_chunk_page_unboxed(
             None => complete += 1,
         }
     }
-    let mut needed = client.check_chunks_needed(group, incomplete.clone()).await?.into_iter();
+    let mut needed = client.query_which_chunks_needed(group, incomplete.clone()).await?.into_iter();
     incomplete.retain(|_| needed.next() != Some(false));
     if repair && !incomplete.is_empty() {
         // Repair would drop the entry of a chunk that is still awaited.

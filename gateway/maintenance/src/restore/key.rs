@@ -14,7 +14,7 @@ use super::wire::{AgreedKey, KeyAgreementRequest, SealedBackupKey};
 const TICKET_PURPOSE: &str = "transport key of a restore";
 const WRAPPED_KEY_PURPOSE: &str = "master key of a backup";
 
-pub fn agree_on_transport_key(keyring: &Keyring, request: &KeyAgreementRequest) -> Result<AgreedKey, S3Error> {
+pub fn generate_sealed_transport_key(keyring: &Keyring, request: &KeyAgreementRequest) -> Result<AgreedKey, S3Error> {
     let transport_key = Zeroizing::new(rand::random::<[u8; 32]>());
     let (public_key, sealed) = seal_to_public_key(&request.public_key, &*transport_key)
         .map_err(|_| S3Error::with_message(Code::InvalidArgument, "The public key is not a valid X25519 key."))?;
@@ -57,11 +57,12 @@ mod tests {
             [(); 3].map(|()| Keyring::default().with_cluster_keys(&ClusterSecret::random()).unwrap());
         let stored = old.seal("", b"secret").unwrap();
         let receiver = EphemeralKeyPair::new().unwrap();
-        let agreed = agree_on_transport_key(&new, &KeyAgreementRequest { public_key: receiver.public_key() }).unwrap();
+        let agreed =
+            generate_sealed_transport_key(&new, &KeyAgreementRequest { public_key: receiver.public_key() }).unwrap();
         let wrapped = wrap_master_key(receiver, agreed, &old.portable_key().unwrap()).unwrap();
 
         assert_eq!(*keyring_with_wrapped_key(&new, &wrapped).unwrap().unseal("", &stored).unwrap(), b"secret");
         assert_eq!(keyring_with_wrapped_key(&other, &wrapped).unwrap_err(), SealError::OtherKey);
-        assert!(agree_on_transport_key(&new, &KeyAgreementRequest { public_key: vec![1, 2, 3] }).is_err());
+        assert!(generate_sealed_transport_key(&new, &KeyAgreementRequest { public_key: vec![1, 2, 3] }).is_err());
     }
 }

@@ -29,7 +29,7 @@ pub struct ResealedBatch {
 
 /// Re-encrypts one batch of bucket keys under the current master key. With `replaces_lost`, a bucket whose key cannot
 /// be decrypted gets a new one; data encrypted under the old key stays unreadable.
-pub async fn reseal_bucket_keys(
+pub async fn reseal_bucket_key_batch(
     client: &Client,
     keyring: &Keyring,
     replaces_lost: bool,

@@ -52,7 +52,7 @@ impl ResealPlan {
     }
 }
 
-pub async fn rotate_master_key(
+pub async fn run_key_rotation_step(
     gateway: &Gateway,
     pass: AuthorizedPass,
     replaces_lost: bool,
@@ -105,7 +105,7 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
     if resealed_count > 0 {
         tracing::info!(sealed = resealed_count, "resealed secret keys");
     }
-    let bucket_batch = buckets::reseal_bucket_keys(client, keyring, replaces_lost).await?;
+    let bucket_batch = buckets::reseal_bucket_key_batch(client, keyring, replaces_lost).await?;
     Ok(ResealedBatch {
         resealed_count: resealed_count + bucket_batch.resealed_count,
         // A key that changed concurrently is retried by the next batch.
@@ -143,7 +143,7 @@ mod tests {
     }
 
     async fn rotate_once(gateway: &Gateway) -> (u64, bool, u64) {
-        let rotation = rotate_master_key(gateway, root_test_pass(), false).await.unwrap();
+        let rotation = run_key_rotation_step(gateway, root_test_pass(), false).await.unwrap();
         (rotation.sealed, rotation.more, rotation.locked)
     }
 

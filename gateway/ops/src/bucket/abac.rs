@@ -5,7 +5,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gate::BucketAccess;
-use cairn_gateway_core::gate::abac::check_bucket_tags;
+use cairn_gateway_core::gate::abac::check_bucket_tag_keys_distinct;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{XmlDocument, XmlReader, malformed_xml, set_once};
@@ -23,7 +23,7 @@ pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketAbac.html>
 pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let is_enabled = parse_abac_status(&request.read_verified_body(access.gateway()).await?)?;
-    let check = |bucket: &Bucket| if is_enabled { check_bucket_tags(&bucket.tags) } else { Ok(()) };
+    let check = |bucket: &Bucket| if is_enabled { check_bucket_tag_keys_distinct(&bucket.tags) } else { Ok(()) };
     access.set_bucket_setting(BucketSetting::Abac, is_enabled.then(Bytes::new), check).await?;
     Ok(Response::new(Body::empty()))
 }

@@ -5,7 +5,7 @@
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::gate::abac::check_bucket_tags;
+use cairn_gateway_core::gate::abac::check_bucket_tag_keys_distinct;
 use cairn_gateway_core::gate::{AuthorizedPass, authorize_create_bucket, history, policy_allows_create_bucket};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
@@ -40,7 +40,7 @@ pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRe
         CreateBucketConfiguration::parse(&document)?
     };
     requested.tags = TagSet::new(TaggedResource::Bucket, configuration.tags.take().unwrap_or_default())?;
-    check_bucket_tags(&requested.tags)?;
+    check_bucket_tag_keys_distinct(&requested.tags)?;
     let pass = authorize_create_bucket(gateway, &request, &requested.tags)?;
     let pass = pass.reauthorize_with_location(
         gateway,
@@ -48,7 +48,7 @@ pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRe
         &requested.tags,
         configuration.location_constraint.as_deref(),
     )?;
-    let region = validate_location_constraint(gateway.settings(), configuration)?;
+    let region = validated_bucket_region(gateway.settings(), configuration)?;
     for attempt in 0..MAX_ATTEMPTS {
         requested.is_first_attempt = attempt == 0;
         if try_create_bucket(gateway, pass, &request, &region, &requested).await? {
@@ -75,7 +75,7 @@ async fn try_create_bucket(
     let entry = match gateway.submit_to_root(pass, reserve).await? {
         Ok(entry) => entry,
         Err(Rejection::BucketTaken(entry)) => {
-            return handle_existing_name(gateway, pass, request, *entry, requested).await;
+            return resume_or_reject_existing_name(gateway, pass, request, *entry, requested).await;
         }
         Err(Rejection::NoSuchUser) => {
             gateway.refresh_users().await;
@@ -83,12 +83,12 @@ async fn try_create_bucket(
         }
         Err(rejection) => return Err(log_unexpected_rejection(rejection)),
     };
-    create_and_activate(gateway, pass, entry, requested).await
+    try_create_and_activate(gateway, pass, entry, requested).await
 }
 
 /// Handles a name that is already in the cluster's list of buckets: resumes the caller's interrupted creation,
 /// completes an interrupted delete, or reports that the bucket exists. Returns false if the creation must be retried.
-async fn handle_existing_name(
+async fn resume_or_reject_existing_name(
     gateway: &Gateway,
     pass: AuthorizedPass,
     request: &GatewayRequest,
@@ -98,7 +98,7 @@ async fn handle_existing_name(
     let is_own_bucket = entry.owner == request.caller.owner;
     if entry.state == DirectoryState::Creating {
         return if is_own_bucket {
-            create_and_activate(gateway, pass, entry, requested).await
+            try_create_and_activate(gateway, pass, entry, requested).await
         } else {
             Err(Code::BucketAlreadyExists.into())
         };
@@ -137,7 +137,7 @@ async fn handle_existing_name(
 /// describe the bucket, and if that request never finishes, its settings must not take effect. So the bucket's settings
 /// are never modified. Instead, if the bucket is not yet active, its name is released and a new bucket is created. Each
 /// request releases the name at most once, so that two requests cannot livelock.
-async fn create_and_activate(
+async fn try_create_and_activate(
     gateway: &Gateway,
     pass: AuthorizedPass,
     entry: DirectoryEntry,
@@ -313,7 +313,7 @@ impl RequestedBucket {
 
 /// Returns the new bucket's region, which is always the cluster's. If no region is configured, any location constraint
 /// is accepted.
-fn validate_location_constraint(
+fn validated_bucket_region(
     settings: &GatewaySettings,
     configuration: CreateBucketConfiguration,
 ) -> Result<String, S3Error> {
@@ -358,23 +358,19 @@ mod tests {
             ..GatewaySettings::default()
         };
         assert_eq!(
-            validate_location_constraint(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(),
+            validated_bucket_region(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(),
             "us-east-1"
         );
+        assert_eq!(validated_bucket_region(&chosen("eu-west-1"), with_location_constraint("EU")).unwrap(), "eu-west-1");
         assert_eq!(
-            validate_location_constraint(&chosen("eu-west-1"), with_location_constraint("EU")).unwrap(),
+            validated_bucket_region(&chosen("eu-west-1"), with_location_constraint("eu-west-1")).unwrap(),
             "eu-west-1"
         );
-        assert_eq!(
-            validate_location_constraint(&chosen("eu-west-1"), with_location_constraint("eu-west-1")).unwrap(),
-            "eu-west-1"
-        );
-        let error =
-            validate_location_constraint(&chosen("us-east-1"), with_location_constraint("eu-west-1")).unwrap_err();
+        let error = validated_bucket_region(&chosen("us-east-1"), with_location_constraint("eu-west-1")).unwrap_err();
         assert_eq!(error.code, Code::InvalidLocationConstraint);
         // No region is configured.
         assert_eq!(
-            validate_location_constraint(&GatewaySettings::default(), with_location_constraint("eu-west-1")).unwrap(),
+            validated_bucket_region(&GatewaySettings::default(), with_location_constraint("eu-west-1")).unwrap(),
             "us-east-1"
         );
     }

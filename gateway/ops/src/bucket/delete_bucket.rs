@@ -26,7 +26,7 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
 /// bucket and was interrupted, so this request frees the name.
 async fn resume_deletion(access: &BucketAccess, no_such_bucket: S3Error) -> Result<(), S3Error> {
     // Authorize again: the name may belong to another user by now.
-    let bucket = access.reload_and_authorize().await?;
+    let bucket = access.load_by_name_and_authorize().await?;
     if free_name_if_deleting(access.gateway(), access.authorized_pass(), &bucket.entry).await? {
         Ok(())
     } else {

@@ -6,11 +6,11 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::lineage::{IMPORT_ALLOWED_HEADER, SITE_HEADER, insert_header};
 use http::{HeaderValue, Response};
 
-use super::load_bucket_record;
+use super::require_bucket_record;
 use crate::object::{lineage, replica};
 
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
-    let record = load_bucket_record(&access).await?;
+    let record = require_bucket_record(&access).await?;
     let mut response = Response::new(Body::empty());
     if let Ok(region) = HeaderValue::from_str(&record.region) {
         response.headers_mut().insert("x-amz-bucket-region", region);

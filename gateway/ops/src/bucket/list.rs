@@ -4,7 +4,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::checksum::algorithm_name as checksum_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::params::{RequestParams, parse_capped_page_limit};
 use cairn_gateway_protocol::xml::{KeyEncoding, XmlDocument, is_xml_representable};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom};
@@ -33,7 +33,7 @@ impl ListParams {
         Ok(Self {
             prefix: query.get("prefix").unwrap_or_default().to_owned(),
             delimiter: non_empty_param(query, "delimiter"),
-            max_keys: parse_page_limit(query, "max-keys")?,
+            max_keys: parse_capped_page_limit(query, "max-keys")?,
             encoding: parse_encoding_type(query)?,
         })
     }
@@ -128,7 +128,7 @@ impl ObjectListPage {
     /// Fetches the entries after `from`. With `max-keys=0` the page is empty and not truncated, as in S3.
     pub async fn fetch(access: &BucketAccess, params: &ListParams, from: &ListFrom) -> Result<Self, S3Error> {
         if params.max_keys == 0 {
-            super::load_bucket_record(access).await?;
+            super::require_bucket_record(access).await?;
             return Ok(Self { entries: Vec::new(), more: false });
         }
         let query = |bucket| queries::List {

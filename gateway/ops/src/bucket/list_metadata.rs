@@ -36,7 +36,7 @@ pub struct ListingMetadata<'a>(HashMap<(&'a str, VersionId), (HeaderMap, Option<
 impl<'a> ListingMetadata<'a> {
     /// Returns whether the request asks for metadata, and caps the page size if so. The parameter is ignored with
     /// Signature Version 2, which does not sign it, because the holder of a presigned listing URL could add it.
-    pub fn apply_metadata_param(request: &GatewayRequest, params: &mut ListParams) -> bool {
+    pub fn cap_page_if_metadata_requested(request: &GatewayRequest, params: &mut ListParams) -> bool {
         let is_version2 = request.signature.is_some_and(|signature| signature.version == "AWS");
         let is_requested = request.query.get("metadata") == Some("true") && !is_version2;
         if is_requested {
@@ -52,7 +52,7 @@ impl<'a> ListingMetadata<'a> {
             tokio::task::yield_now().await;
             let mut lookups = Vec::new();
             for entry in entries {
-                lookups.push(look_up_metadata(list_access, entry));
+                lookups.push(fetch_readable_headers_and_tags(list_access, entry));
             }
             for ((key, _, version), metadata) in entries.iter().zip(try_join_all(lookups).await?) {
                 by_version.extend(metadata.map(|metadata| ((*key, *version), metadata)));
@@ -82,7 +82,7 @@ impl<'a> ListingMetadata<'a> {
 
 /// Fetches an entry's headers and tags. Returns `None` if the caller may not read the object, or if the object cannot
 /// be decrypted, has headers above the size limit, or was replaced after it was listed.
-async fn look_up_metadata(
+async fn fetch_readable_headers_and_tags(
     list_access: &BucketAccess,
     (key, version, id): &MetadataLookupKey<'_>,
 ) -> Result<Option<(HeaderMap, Option<TagSet>)>, S3Error> {

@@ -30,7 +30,7 @@ struct VersionListPage {
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let mut params = ListParams::parse(&request.query)?;
     let (from, after) = start_position(&request.query, &params)?;
-    let with_metadata = ListingMetadata::apply_metadata_param(&request, &mut params);
+    let with_metadata = ListingMetadata::cap_page_if_metadata_requested(&request, &mut params);
     let with_lineage = lineage::should_include_lineage(&access, &request.headers);
     let page = VersionListPage::fetch(&access, &params, &from, after, with_lineage).await?;
     params.encoding = effective_encoding(params.encoding, &request.query, page.entries.iter().map(entry_name));
@@ -162,7 +162,7 @@ fn build_document(
             document.unescaped_element("StorageClass", storage_class::from_attributes(&record.attributes));
         }
         if let Some((access, site)) = site {
-            lineage::write_lineage_elements(&mut document, access, site, key, record);
+            lineage::write_lineage_and_retention(&mut document, access, site, key, record);
         }
         owners.write_owner(&mut document, record.owner);
         document.close();

@@ -19,7 +19,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let mut params = ListParams::parse(&request.query)?;
     let from = start_position(&request.query, &params)?;
     let fetch_owner = parse_fetch_owner(&request.query)?;
-    let with_metadata = ListingMetadata::apply_metadata_param(&request, &mut params);
+    let with_metadata = ListingMetadata::cap_page_if_metadata_requested(&request, &mut params);
     let page = ObjectListPage::fetch(&access, &params, &from).await?;
     params.enable_encoding_if_needed(&request.query, &page);
     let owners = if fetch_owner { Some(page.load_owner_names(gateway).await?) } else { None };

@@ -53,7 +53,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
 
 /// Fetches the bucket's basic metadata (name, owner, region and creation time) from its Raft group.
-async fn load_bucket_record(access: &BucketAccess) -> Result<BucketRecord, S3Error> {
+async fn require_bucket_record(access: &BucketAccess) -> Result<BucketRecord, S3Error> {
     let (_, record_entry) = access.query_bucket_group(|bucket| queries::Bucket { bucket }).await?;
     record_entry.map(|(record, _)| record).ok_or_else(|| no_such_bucket(access.bucket_name()))
 }

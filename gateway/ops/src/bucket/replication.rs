@@ -54,20 +54,21 @@ pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerRe
             let problem = "Versioning must be 'Enabled' on the bucket to apply a replication configuration";
             return Err(S3Error::with_message(Code::InvalidRequest, problem));
         }
-        access.authorize_replication_rules(&bucket_state, &configuration)?;
+        access.authorize_reads_covered_by_rules(&bucket_state, &configuration)?;
         // If these rules are newer than `bucket_state`, the command is rejected.
         let stored = load_bucket_setting(&access, BucketSetting::Replication)
             .await?
             .and_then(|value| ReplicationConfig::decode(&value));
-        let value =
-            access.authorize_new_destinations(&bucket_state, &stored.unwrap_or_default(), &configuration)?.encode();
+        let value = access
+            .authorize_and_approve_destinations(&bucket_state, &stored.unwrap_or_default(), &configuration)?
+            .encode();
         check_setting_size(Some(&value))?;
         let command = |bucket| Command::SetBucketSetting {
             bucket,
             setting: BucketSetting::Replication,
             value: Some(value.clone()),
         };
-        match access.submit_under_settings(&bucket_state, command).await? {
+        match access.submit_unless_settings_changed(&bucket_state, command).await? {
             Ok(_) => {
                 gateway.invalidate_bucket(access.bucket_name());
                 gateway.settings().replication.wake_sender(bucket_state.entry.group);

@@ -5,23 +5,23 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gate::BucketAccess;
-use cairn_gateway_core::gate::abac::check_bucket_tags;
+use cairn_gateway_core::gate::abac::check_bucket_tag_keys_distinct;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
-use cairn_gateway_protocol::xml::{read_resource_tags, write_resource_tags};
+use cairn_gateway_protocol::xml::{read_resource_tags, resource_tags_to_xml};
 use cairn_storage_api::meta::record::BucketSetting;
 
 use crate::no_content;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_control_ListTagsForResource.html>
 pub async fn list(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
-    Ok(write_resource_tags(&access.refresh_bucket().await?.tags).into_response())
+    Ok(resource_tags_to_xml(&access.refresh_bucket().await?.tags).into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_control_TagResource.html>
 pub async fn tag(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let tags = read_resource_tags(&request.read_verified_body(access.gateway()).await?)?;
-    replace_bucket_tags(access, &tags, &tags).await
+    remove_and_add_bucket_tags(access, &tags, &tags).await
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_control_UntagResource.html>
@@ -29,18 +29,18 @@ pub async fn untag(access: BucketAccess, request: GatewayRequest) -> HandlerResu
     let keys: BTreeSet<_> = request.query.0.iter().filter(|(name, _)| name == "tagKeys").map(|(_, key)| key).collect();
     let request_tags =
         TagSet::new(TaggedResource::Bucket, keys.into_iter().map(|key| (key.clone(), String::new())).collect())?;
-    replace_bucket_tags(access, &request_tags, &TagSet::default()).await
+    remove_and_add_bucket_tags(access, &request_tags, &TagSet::default()).await
 }
 
 /// Removes the tags whose keys are in `request_tags` and adds `added_tags`. Policy conditions see `request_tags` as the
 /// request's tags.
-async fn replace_bucket_tags(access: BucketAccess, request_tags: &TagSet, added_tags: &TagSet) -> HandlerResult {
+async fn remove_and_add_bucket_tags(access: BucketAccess, request_tags: &TagSet, added_tags: &TagSet) -> HandlerResult {
     let apply_change = |bucket: &Bucket| {
         let retained = bucket.tags.iter().filter(|(key, _)| request_tags.iter().all(|(other, _)| other != *key));
         let merged = retained.chain(added_tags.iter()).map(|(key, value)| (key.to_owned(), value.to_owned()));
         let merged = TagSet::new(TaggedResource::Bucket, merged.collect())?;
         if !added_tags.is_empty() {
-            check_bucket_tags(&merged)?;
+            check_bucket_tag_keys_distinct(&merged)?;
         }
         Ok(merged.encode_unless_empty())
     };

@@ -9,17 +9,17 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{XmlDocument, XmlReader, invalid_element_error, malformed_xml, trim_xml_whitespace};
 use http::Response;
 
-use super::load_bucket_record;
+use super::require_bucket_record;
 
 /// Serves GetBucketAccelerateConfiguration: returns an empty `root` element.
 pub async fn serve_empty_configuration(access: BucketAccess, root: &'static str) -> HandlerResult {
-    load_bucket_record(&access).await?;
+    require_bucket_record(&access).await?;
     Ok(XmlDocument::new(root).into_response())
 }
 
 /// Serves ListBucketIntelligentTieringConfigurations: returns an empty list.
-pub async fn empty_configuration_list(access: BucketAccess, root: &'static str) -> HandlerResult {
-    load_bucket_record(&access).await?;
+pub async fn serve_empty_configuration_list(access: BucketAccess, root: &'static str) -> HandlerResult {
+    require_bucket_record(&access).await?;
     let mut document = XmlDocument::new(root);
     document.text_element("IsTruncated", "false");
     Ok(document.into_response())
@@ -27,7 +27,7 @@ pub async fn empty_configuration_list(access: BucketAccess, root: &'static str) 
 
 /// Serves GetBucketRequestPayment: reports that the bucket owner pays.
 pub async fn get_request_payment(access: BucketAccess) -> HandlerResult {
-    load_bucket_record(&access).await?;
+    require_bucket_record(&access).await?;
     let mut document = XmlDocument::new("RequestPaymentConfiguration");
     document.text_element("Payer", "BucketOwner");
     Ok(document.into_response())
@@ -39,7 +39,7 @@ pub async fn accept_suspended_acceleration(access: BucketAccess, request: Gatewa
 }
 
 /// Serves PutBucketRequestPayment: accepts only `BucketOwner`.
-pub async fn put_request_payment(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+pub async fn accept_only_bucket_owner_payer(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     accept_only_default(access, request, ["RequestPaymentConfiguration", "Payer"], ["BucketOwner", "Requester"]).await
 }
 
@@ -51,7 +51,7 @@ async fn accept_only_default(
     [root, element]: [&'static str; 2],
     [default, other]: [&'static str; 2],
 ) -> HandlerResult {
-    load_bucket_record(&access).await?;
+    require_bucket_record(&access).await?;
     let document = request.read_verified_body(access.gateway()).await?;
     let value = XmlReader::for_setting(&document, root)?.parse_with(|reader| {
         reader.enter_next_child()?.filter(|name| name == element).ok_or_else(malformed_xml)?;
@@ -72,7 +72,7 @@ async fn accept_only_default(
 }
 
 /// Fails with `code`, S3's error for an unset configuration.
-pub async fn unset_configuration_error(access: BucketAccess, code: Code) -> HandlerResult {
-    load_bucket_record(&access).await?;
+pub async fn require_bucket_then_fail_with(access: BucketAccess, code: Code) -> HandlerResult {
+    require_bucket_record(&access).await?;
     Err(code.into())
 }

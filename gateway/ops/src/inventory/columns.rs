@@ -91,7 +91,7 @@ impl InventoryRow {
     }
 
     fn object_lock(&self) -> VersionLock {
-        VersionLock::decode(self.record.attributes.label(VersionLabel::Lock))
+        VersionLock::decode_or_lock_forever(self.record.attributes.label(VersionLabel::Lock))
     }
 
     /// Returns `None` for a delete marker.

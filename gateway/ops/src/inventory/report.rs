@@ -91,7 +91,7 @@ impl InventoryReport<'_> {
             (ListFrom::AfterKey(last.key.clone()), Some(VersionSelector::Id(last.record.version)))
         };
         let next = page.last().filter(|_| more).map(position_after);
-        let rows = stream::iter(page).map(|row| self.load_labels(row)).buffered(MAX_CONCURRENT_LOOKUPS);
+        let rows = stream::iter(page).map(|row| self.load_labels_if_needed(row)).buffered(MAX_CONCURRENT_LOOKUPS);
         Ok((rows.try_collect::<Vec<_>>().await?.into_iter().flatten().collect(), next))
     }
 
@@ -128,7 +128,7 @@ impl InventoryReport<'_> {
 
     /// Adds the version's labels (its encryption and Object Lock state) to `row` if a column needs them. Returns `None`
     /// if the version was deleted after it was listed.
-    async fn load_labels(&self, row: InventoryRow) -> Result<Option<InventoryRow>, S3Error> {
+    async fn load_labels_if_needed(&self, row: InventoryRow) -> Result<Option<InventoryRow>, S3Error> {
         if row.record.is_delete_marker() || !self.inventory.columns.iter().any(|column| column.needs_labels) {
             return Ok(Some(row));
         }

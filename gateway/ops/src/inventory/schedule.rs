@@ -35,7 +35,7 @@ async fn run_scheduler_unboxed(gateway: Gateway, day: Duration) {
         tokio::time::sleep(delay).await;
         delay = (day / 24).clamp(Duration::from_secs(1), Duration::from_secs(600));
         for bucket in owner::list_buckets_with_setting(&gateway, BucketSetting::Inventory).await {
-            match Box::pin(run_one_report(&gateway, &bucket, day_ms)).await {
+            match Box::pin(run_first_due_report(&gateway, &bucket, day_ms)).await {
                 Ok(true) => delay = Duration::from_secs(1),
                 Ok(false) => {}
                 Err(error) => record_report_failure(&bucket, "", &error),
@@ -46,7 +46,7 @@ async fn run_scheduler_unboxed(gateway: Gateway, day: Duration) {
 
 /// Generates at most one of a bucket's reports, so that a bucket with hundreds of them cannot starve other buckets.
 /// Returns whether one was due.
-async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -> Result<bool, S3Error> {
+async fn run_first_due_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -> Result<bool, S3Error> {
     let access = &owner::authorize_as_owner(gateway, bucket, &["s3:GetInventoryConfiguration"]).await?;
     for (id, configuration) in INVENTORY.load_all(access).await? {
         let inventory = &InventoryConfig::from_xml(&INVENTORY.schema.parse(configuration.xml.as_bytes())?)?;
@@ -55,7 +55,7 @@ async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -
             continue;
         }
         let mut lease = ReportLease { access, id: &id, configuration };
-        match lease.set_due_time(now_ms() + LEASE_MS).await {
+        match lease.compare_and_store_due_time(now_ms() + LEASE_MS).await {
             // Another gateway holds the lease, or the configuration has changed.
             Err(error) if error.code == Code::PreconditionFailed => continue,
             lease_result => lease_result?,
@@ -63,7 +63,7 @@ async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -
         let report = async {
             let access = &owner::authorize_as_owner(gateway, bucket, inventory.required_listing_actions()).await?;
             InventoryReport { access, inventory }.generate_and_upload(&mut lease).await?;
-            lease.set_due_time(next_ms).await
+            lease.compare_and_store_due_time(next_ms).await
         };
         match report.await {
             Ok(()) => metrics::counter!("cairn_inventory_reports_total").increment(1),
@@ -107,11 +107,11 @@ impl ReportLease<'_> {
         if now_ms() + LEASE_MS / 2 < self.configuration.due_ms {
             Ok(())
         } else {
-            self.set_due_time(now_ms() + LEASE_MS).await
+            self.compare_and_store_due_time(now_ms() + LEASE_MS).await
         }
     }
 
-    async fn set_due_time(&mut self, due_ms: UnixMillis) -> Result<(), S3Error> {
+    async fn compare_and_store_due_time(&mut self, due_ms: UnixMillis) -> Result<(), S3Error> {
         let update_due_time = |configurations: &mut ConfigurationsById| {
             configurations
                 .get_mut(self.id)

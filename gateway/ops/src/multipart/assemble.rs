@@ -130,7 +130,7 @@ pub fn validate_and_combine_parts(
     let parts = match_uploaded_parts(requested_parts, uploaded)?;
     check_part_sizes(&parts, min_part_len)?;
     let size = parts.iter().map(|part| part.size).sum();
-    let checksum = object_checksum(&parts, upload_checksum)?;
+    let checksum = combine_part_checksums(&parts, upload_checksum)?;
     check_declared_values(declared, size, checksum.as_ref(), requested_parts.len(), upload_checksum)?;
     if let Some((algorithm, ChecksumKind::Composite)) = upload_checksum {
         require_part_checksums(requested_parts, algorithm)?;
@@ -193,8 +193,8 @@ fn object_etag(parts: &[&PartRecord]) -> ETag {
     ETag { md5: md5.finalize().into(), parts: u16::try_from(parts.len()).ok() }
 }
 
-fn object_checksum(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Result<Option<Checksum>, S3Error> {
-    let Some((algorithm, kind)) = upload_checksum else { return common_checksum(parts) };
+fn combine_part_checksums(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Result<Option<Checksum>, S3Error> {
+    let Some((algorithm, kind)) = upload_checksum else { return combine_checksums_if_same_crc(parts) };
     let computed = part_checksums(parts, algorithm).and_then(|values| match kind {
         ChecksumKind::FullObject => checksum::combine_full_object(algorithm, values),
         ChecksumKind::Composite => {
@@ -219,7 +219,7 @@ fn object_checksum(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Re
 ///
 /// # Errors
 /// `InvalidRequest` if the client used several algorithms, which cannot be combined.
-fn common_checksum(parts: &[&PartRecord]) -> Result<Option<Checksum>, S3Error> {
+fn combine_checksums_if_same_crc(parts: &[&PartRecord]) -> Result<Option<Checksum>, S3Error> {
     let algorithms = parts.iter().map(|part| Some((part.number, part.checksum.as_ref()?.algorithm)));
     let Some(algorithms) = algorithms.collect::<Option<Vec<_>>>() else { return Ok(None) };
     let Some(&(_, first)) = algorithms.first() else { return Ok(None) };

@@ -22,7 +22,7 @@ use http::HeaderValue;
 use http::header::HOST;
 
 use super::assemble::{self, DeclaredObject, MIN_PART_LEN, validate_and_combine_parts};
-use super::condition::{authorize_upload_condition, completion_error};
+use super::condition::{completion_error, decode_and_authorize_condition};
 use super::{parse_upload_id, recompute};
 use crate::object::response::{insert_expiration_header, write_checksum};
 use crate::object::{check_object_length, conditions, metadata, replica, version};
@@ -43,7 +43,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
     let condition = conditions::parse_write_condition(&request.headers)?;
     let declared = DeclaredObject::take_from_headers(Arc::make_mut(&mut request.headers))?;
     let requested_id = parse_upload_id(&request.query)?;
-    let imported_etag = replica::authorize_imported_etag(&access, &request)?;
+    let imported_etag = replica::parse_and_authorize_imported_etag(&access, &request)?;
     metadata::authorize_write_condition(&access, &condition).await?;
     // Reject unauthorized callers and unknown uploads before spending memory on the body.
     match upload::fetch_upload_state(&access, requested_id).await?.1 {
@@ -54,7 +54,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
             } else if upload.attributes.label(VersionLabel::Lineage).is_some() {
                 replica::authorize_import(&access, &request)?;
             }
-            sse::data_key_for_stored_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
+            sse::unseal_key_for_stored_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
         }
         UploadState::Completed(_) => {}
         UploadState::Unknown => return Err(no_such_upload(&requested_id.to_string())),
@@ -76,36 +76,40 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
     let mut attempts_left = MAX_ATTEMPTS;
     loop {
         attempts_left -= 1;
-        let (upload, mut uploaded_parts) = match read_parts(&access, requested_id, &requested_parts).await? {
-            (UploadState::Open(upload), uploaded_parts) => (upload, uploaded_parts),
-            (UploadState::Completed(completed), _) if request_digests.contains(&completed.request_digest) => {
-                let is_null_version = access.loaded_bucket().versioning != Versioning::Enabled;
-                let mut checksum = completed.checksum;
-                sse::decrypt_or_clear_checksum(None, &mut checksum);
-                // A completed upload does not record whether it was created with the default algorithm, or with none.
-                checksum.take_if(|checksum| is_omitted(checksum));
-                return Ok(build_response(
-                    &request,
-                    completed.version,
-                    is_null_version,
-                    &completed.etag,
-                    checksum.as_ref(),
-                ));
-            }
-            (UploadState::Completed(_) | UploadState::Unknown, _) => {
-                return Err(no_such_upload(&requested_id.to_string()));
-            }
-        };
+        let (upload, mut uploaded_parts) =
+            match fetch_upload_state_and_parts(&access, requested_id, &requested_parts).await? {
+                (UploadState::Open(upload), uploaded_parts) => (upload, uploaded_parts),
+                (UploadState::Completed(completed), _) if request_digests.contains(&completed.request_digest) => {
+                    let is_null_version = access.loaded_bucket().versioning != Versioning::Enabled;
+                    let mut checksum = completed.checksum;
+                    sse::decrypt_or_clear_checksum(None, &mut checksum);
+                    // A completed upload does not record whether it was created with the default algorithm, or with none.
+                    checksum.take_if(|checksum| is_omitted(checksum));
+                    return Ok(build_response(
+                        &request,
+                        completed.version,
+                        is_null_version,
+                        &completed.etag,
+                        checksum.as_ref(),
+                    ));
+                }
+                (UploadState::Completed(_) | UploadState::Unknown, _) => {
+                    return Err(no_such_upload(&requested_id.to_string()));
+                }
+            };
         let with_checksums = upload.checksum.is_some() || declares_checksums;
-        let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, with_checksums).await?;
+        let data_key = sse::unseal_key_for_stored_parts(&access, &upload, &request.headers, with_checksums).await?;
         uploaded_parts
             .iter_mut()
             .for_each(|part| sse::decrypt_or_clear_checksum(data_key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
         let bucket_state = access.loaded_bucket();
-        let stored_condition = authorize_upload_condition(&access, &attributes).await?;
+        let stored_condition = decode_and_authorize_condition(&access, &attributes).await?;
         // An ACL that was allowed when the upload began may be blocked by now.
-        bucket_state.check_stored_acl(&Acl::decode_or_owner_only(attributes.label(VersionLabel::Acl), owner))?;
+        bucket_state.check_stored_acl_not_blocked(&Acl::decode_or_owner_only_if_absent(
+            attributes.label(VersionLabel::Acl),
+            owner,
+        ))?;
         // An upload without an algorithm has the default one, whichever checksums its parts were sent with.
         let object = if checksum.is_none() && declared.checksum_algorithm() == Some(DEFAULT_ALGORITHM) {
             let mut object = validate_and_combine_parts(
@@ -159,7 +163,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
                 request_digest: request_digests[usize::from(is_encrypted)],
             })
         };
-        match access.submit_under_settings(&bucket_state, command).await? {
+        match access.submit_unless_settings_changed(&bucket_state, command).await? {
             Ok(ReplicaWriteOutcome::New(record)) => {
                 let mut response =
                     build_response(&request, record.version, record.null, &record.etag, reported_checksum);
@@ -189,7 +193,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
 /// Returns the upload's state and, if the upload is open, all parts from the first requested to the last. The pages are
 /// not one snapshot. That is safe because the commit command lists the parts that were read, and is rejected if they
 /// have changed.
-async fn read_parts(
+async fn fetch_upload_state_and_parts(
     access: &BucketAccess,
     upload: UploadId,
     requested_parts: &[CompletedPart],
@@ -244,6 +248,6 @@ fn build_response(
         write_checksum(&mut document, checksum, etag.parts, true);
     }
     let mut response = document.into_response();
-    version::insert_new_version_id(response.headers_mut(), new_version, is_null);
+    version::insert_version_id_unless_null(response.headers_mut(), new_version, is_null);
     response
 }

@@ -16,7 +16,10 @@ use crate::object::{conditions, metadata};
 ///
 /// # Errors
 /// `AccessDenied`, `PreconditionFailed` or `NoSuchKey`. `NotImplemented` below cluster level 7.
-pub(super) async fn check_upload_condition(access: &BucketAccess, condition: &WriteCondition) -> Result<(), S3Error> {
+pub(super) async fn authorize_and_precheck_condition(
+    access: &BucketAccess,
+    condition: &WriteCondition,
+) -> Result<(), S3Error> {
     let Some(header) = conditions::condition_header_name(condition) else { return Ok(()) };
     let level_check =
         access.gateway().cluster_level().require(ClusterLevel::V7, &format!("{header} on CreateMultipartUpload"));
@@ -34,7 +37,7 @@ pub(super) async fn check_upload_condition(access: &BucketAccess, condition: &Wr
 ///
 /// # Errors
 /// `AccessDenied`, or `InternalError` if the condition cannot be decoded.
-pub(super) async fn authorize_upload_condition(
+pub(super) async fn decode_and_authorize_condition(
     access: &BucketAccess,
     upload: &ObjectAttributes,
 ) -> Result<WriteCondition, S3Error> {

@@ -21,7 +21,7 @@ use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
 
 use super::checksum;
-use super::condition::check_upload_condition;
+use super::condition::authorize_and_precheck_condition;
 use crate::object::response::{checksum_type_name, insert_abort_date};
 use crate::object::{conditions, metadata, replica};
 
@@ -45,18 +45,18 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let acl = RequestedAcl::from_headers(&request.headers)?;
     let tags = TagSet::from_headers(&request.headers)?.encode_unless_empty();
     access.authorize_new_object_acl(&acl).await?;
-    let lock = metadata::authorize_requested_lock(&access, &request.headers).await?;
+    let lock = metadata::parse_and_authorize_lock(&access, &request.headers).await?;
     if tags.is_some() {
         access.authorize_new_object_tags().await?;
     }
-    let provenance = replica::parse_write_provenance(&access, &request)?;
+    let provenance = replica::parse_origin_and_authorize_import(&access, &request)?;
     replica::authorize_if_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
     let checksum = checksum::parse_upload_checksum(&request.headers)?;
     let condition = conditions::parse_write_condition(&request.headers)?;
-    check_upload_condition(&access, &condition).await?;
+    authorize_and_precheck_condition(&access, &condition).await?;
     let upload = UploadId::random();
     let bucket_limit = access.gateway().settings().open_uploads;
-    let user_limit = upload_limit_for_group(&access).await?;
+    let user_limit = fetch_open_upload_allowance(&access).await?;
     let class_label = storage_class::parse_enabled_class(&request.headers, access.gateway().settings())?;
     let command = |bucket, stored_attributes: &ObjectAttributes| {
         let (owner, acl_label) = access.new_object_owner_and_acl(&acl);
@@ -89,7 +89,11 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         let stored_attributes = sse::encrypt_attributes_if_enabled(encryption.as_ref(), attributes.clone(), None)?;
         let bucket_state = access.loaded_bucket();
         let result = match sse::is_encryption_current(&access, encryption.as_ref()) {
-            true => access.submit_under_settings(&bucket_state, |bucket| command(bucket, &stored_attributes)).await?,
+            true => {
+                access
+                    .submit_unless_settings_changed(&bucket_state, |bucket| command(bucket, &stored_attributes))
+                    .await?
+            }
             false => Err(Rejection::SettingsChanged),
         };
         attempts_left -= 1;
@@ -127,7 +131,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
 /// Returns how many open uploads the caller may have in the bucket's Raft group, after subtracting those in other
 /// groups; 0 means unlimited. A group that does not respond counts as having no uploads, so that its outage cannot
 /// block uploads elsewhere.
-async fn upload_limit_for_group(access: &BucketAccess) -> Result<u32, S3Error> {
+async fn fetch_open_upload_allowance(access: &BucketAccess) -> Result<u32, S3Error> {
     let user_limit = access.gateway().settings().bounds.open_uploads_per_user;
     if user_limit == 0 {
         return Ok(0);

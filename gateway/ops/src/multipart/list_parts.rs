@@ -6,7 +6,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
-use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::params::{RequestParams, parse_capped_page_limit};
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::queries;
@@ -29,7 +29,7 @@ struct PartListPage {
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListParts.html>
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
-    let max_parts = parse_page_limit(&request.query, "max-parts")?;
+    let max_parts = parse_capped_page_limit(&request.query, "max-parts")?;
     let after = parse_part_marker(&request.query)?;
     let id = parse_upload_id(&request.query)?;
     // Request at least one entry, because a metadata query need not support a limit of zero.
@@ -40,7 +40,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     if max_parts == 0 {
         parts.clear();
     }
-    let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, false).await?;
+    let data_key = sse::unseal_key_for_stored_parts(&access, &upload, &request.headers, false).await?;
     parts.iter_mut().for_each(|part| sse::decrypt_or_clear_checksum(data_key.as_ref(), &mut part.checksum));
     if super::checksum::hides_default_checksum(upload.checksum, &request.headers) {
         for part in &mut parts {

@@ -9,7 +9,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::params::{RequestParams, parse_capped_page_limit};
 use cairn_gateway_protocol::xml::{KeyEncoding, XmlDocument};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::queries::ListingPage;
@@ -79,7 +79,7 @@ impl ListUploadsParams {
             delimiter: non_empty_param(query, "delimiter"),
             key_marker: text("key-marker"),
             upload_id_marker: text("upload-id-marker"),
-            max_uploads: parse_page_limit(query, "max-uploads")?,
+            max_uploads: parse_capped_page_limit(query, "max-uploads")?,
             encoding: parse_encoding_type(query)?,
         })
     }

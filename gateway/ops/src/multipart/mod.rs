@@ -38,7 +38,10 @@ fn parse_upload_id(query: &RequestParams) -> Result<UploadId, S3Error> {
 ///
 /// # Errors
 /// `NoSuchUpload` if the upload is unknown or completed; `AccessDenied`.
-async fn load_open_upload(access: &BucketAccess, id: UploadId) -> Result<(Arc<DirectoryEntry>, UploadRecord), S3Error> {
+async fn load_and_authorize_open_upload(
+    access: &BucketAccess,
+    id: UploadId,
+) -> Result<(Arc<DirectoryEntry>, UploadRecord), S3Error> {
     match upload::fetch_upload_state(access, id).await? {
         (entry, UploadState::Open(upload)) => {
             access.authorize_adding_to_upload(&upload)?;

@@ -65,7 +65,7 @@ pub async fn commit_part(
 
 /// Commits the unencrypted bytes `source_bytes` as the part, and writes only those outside the shared chunks. Returns
 /// `None` if the source version is gone.
-pub(super) async fn commit_shared_part(
+pub(super) async fn write_edges_and_commit_shared_part(
     target: &PartTarget<'_>,
     source_bytes: &LocatedRange,
     copy: SharedCopy,
@@ -73,9 +73,9 @@ pub(super) async fn commit_shared_part(
     let Some((first, last)) = source_bytes.span else { return Ok(None) };
     let data_path = target.access.gateway().data_path();
     let source = &copy.chunks;
-    let (head, head_timer) = rewrite_range(target, source.manifest, first..source.range.start).await?;
+    let (head, head_timer) = copy_range_to_new_chunks(target, source.manifest, first..source.range.start).await?;
     let _protection = data_path.protect_from_gc(target.bucket_entry.group, &head);
-    let (tail, tail_timer) = rewrite_range(target, source.manifest, source.range.end..last + 1).await?;
+    let (tail, tail_timer) = copy_range_to_new_chunks(target, source.manifest, source.range.end..last + 1).await?;
     let id = ManifestId::time_ordered(now_ms());
     let command = |bucket, tail| StorePart {
         bucket,
@@ -98,7 +98,7 @@ pub(super) async fn commit_shared_part(
 }
 
 /// Stores a range of an unencrypted body of the upload's metadata group in new chunks.
-async fn rewrite_range(
+async fn copy_range_to_new_chunks(
     target: &PartTarget<'_>,
     manifest: ManifestId,
     range: Range<u64>,

@@ -10,7 +10,7 @@ use cairn_storage_api::meta::record::ETag;
 use http::Response;
 
 use super::part::{self, PartTarget};
-use super::{checksum, load_open_upload, parse_upload_id};
+use super::{checksum, load_and_authorize_open_upload, parse_upload_id};
 use crate::object::response::{insert_checksum_value, insert_etag, parse_part_number_up_to};
 use crate::object::{check_put_length, max_put_length, metadata};
 
@@ -24,12 +24,12 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         IncomingBody::from_headers_with_limit(max_put_length(&access), &headers, payload, body.into_body())?;
     check_put_length(&access, incoming.length)?;
     let id = parse_upload_id(&query)?;
-    let (bucket_entry, upload) = load_open_upload(&access, id).await?;
+    let (bucket_entry, upload) = load_and_authorize_open_upload(&access, id).await?;
     let hides_checksum =
         incoming.checksum.algorithm.is_none() && checksum::hides_default_checksum(upload.checksum, &headers);
     incoming.checksum = checksum::resolve_part_checksum(upload.checksum, incoming.checksum)?;
     incoming.may_inline = false;
-    let data_key = sse::data_key_for_new_part(&access, &upload, &headers).await?;
+    let data_key = sse::authorize_part_and_unseal_key(&access, &upload, &headers).await?;
     incoming.key.clone_from(&data_key);
 
     let (stored, digests, pending_pieces) =

@@ -17,7 +17,7 @@ use cairn_storage_base::types::now_ms;
 
 use super::checksum::hides_default_checksum;
 use super::part::{self, PartTarget};
-use super::{load_open_upload, parse_upload_id};
+use super::{load_and_authorize_open_upload, parse_upload_id};
 use crate::object::locate::BytesLocation;
 use crate::object::response::{parse_part_number_up_to, write_checksum};
 use crate::object::{conditions, locate, metadata, range, sharing, version};
@@ -36,8 +36,8 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let headers = &request.headers;
     let from = gate::authorize_copy_source(&access, &source, &request).await?;
     let id = parse_upload_id(&request.query)?;
-    let (bucket_entry, upload) = load_open_upload(&access, id).await?;
-    let data_key = sse::data_key_for_new_part(&access, &upload, headers).await?;
+    let (bucket_entry, upload) = load_and_authorize_open_upload(&access, id).await?;
+    let data_key = sse::authorize_part_and_unseal_key(&access, &upload, headers).await?;
     let customer_key = CustomerKey::from_copy_source_headers(headers, || access.is_transport_confidential())?;
 
     let selection = span.map_or(ByteSelection::All, |(first, last)| ByteSelection::Between(first, last));
@@ -78,7 +78,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
             algorithm,
         )
         .await?
-        && let Some(record) = Box::pin(part::commit_shared_part(&target, &source_bytes, copy)).await?
+        && let Some(record) = Box::pin(part::write_edges_and_commit_shared_part(&target, &source_bytes, copy)).await?
     {
         record
     } else {
@@ -99,7 +99,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     }
     let mut response = document.into_response();
     encryption::insert_encryption_headers(response.headers_mut(), &upload.attributes, headers);
-    version::insert_version_header(
+    version::insert_version_header_if_versioned(
         response.headers_mut(),
         version::COPY_SOURCE_VERSION_ID,
         &source.loaded_bucket(),

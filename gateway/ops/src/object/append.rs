@@ -14,7 +14,7 @@ use cairn_gateway_core::storage_class;
 use cairn_gateway_data::{IncomingBody, with_current_age};
 use cairn_gateway_protocol::append::{WRITE_OFFSET_HEADER, is_append};
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{Code, S3Error, lost_race_error};
+use cairn_gateway_protocol::error::{Code, S3Error, record_lost_race_error};
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_sse as sse;
@@ -96,7 +96,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         return Err(Code::TooManyParts.into());
     }
     sse::check_append_encryption(&access, &object.record.attributes, &headers).await?;
-    let object = sse::unseal_key_and_metadata(&access, object, None).await?;
+    let object = sse::authorize_and_decrypt_object(&access, object, None).await?;
     let record = object.record;
     let data_key = object.key;
     let mut incoming = IncomingBody::from_headers(&headers, payload, body.into_body())?;
@@ -106,7 +106,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     incoming.checksum = incoming.checksum.or_algorithm(algorithm);
     incoming.may_inline = false;
     incoming.key.clone_from(&data_key);
-    metadata::check_append_quota(&access, incoming.length).await?;
+    metadata::precheck_append_quota_if_large(&access, incoming.length).await?;
 
     let data_path = metadata::data_path_for_key(&access);
     let stored = data_path.store_body(bucket_entry.group, incoming).await?;
@@ -162,7 +162,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             }
             Ok(response)
         }
-        Ok(None) => Err(lost_race_error(None)),
+        Ok(None) => Err(record_lost_race_error(None)),
         Err(Rejection::SourceChanged) => {
             let size = load_current_version(&access).await?.1.map_or(0, |object| object.record.size);
             // The object was replaced by another of the same size.

@@ -173,7 +173,11 @@ pub fn check_copy_conditions(headers: &HeaderMap, record: &VersionRecord, now_ms
 ///
 /// # Errors
 /// `PreconditionFailed`.
-pub fn check_rename_source(headers: &HeaderMap, record: &VersionRecord, now_ms: UnixMillis) -> Result<(), S3Error> {
+pub fn check_rename_source_conditions(
+    headers: &HeaderMap,
+    record: &VersionRecord,
+    now_ms: UnixMillis,
+) -> Result<(), S3Error> {
     let names = [
         "x-amz-rename-source-if-match",
         "x-amz-rename-source-if-none-match",
@@ -190,7 +194,7 @@ pub fn check_rename_source(headers: &HeaderMap, record: &VersionRecord, now_ms: 
 ///
 /// # Errors
 /// `PreconditionFailed`.
-pub fn check_rename_target(
+pub fn check_rename_target_conditions(
     headers: &HeaderMap,
     record: Option<&VersionRecord>,
     now_ms: UnixMillis,

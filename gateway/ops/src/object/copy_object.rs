@@ -71,7 +71,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     let mut options = CopyOptions::from_request(&request)?;
     storage_class::parse_enabled_class(&request.headers, access.gateway().settings())?;
     access.gateway().data_path().require_second_node()?;
-    options.lock = metadata::authorize_requested_lock(&access, &request.headers).await?;
+    options.lock = metadata::parse_and_authorize_lock(&access, &request.headers).await?;
     access.authorize_new_object_acl(&options.acl).await?;
     if options.tags.as_ref().is_some_and(|tags| !tags.is_empty()) {
         access.authorize_new_object_tags().await?;
@@ -96,7 +96,8 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             _ => None,
         };
         let encryption = requested_encryption.as_ref().or(fallback_encryption.as_ref());
-        if options.must_change_encryption && !sse::differs_from_stored(encryption, &object.record.attributes)? {
+        if options.must_change_encryption && !sse::key_kind_differs_from_stored(encryption, &object.record.attributes)?
+        {
             return Err(S3Error::with_message(
                 Code::InvalidRequest,
                 "This copy request is illegal because it is trying to copy an object to itself without changing the \
@@ -107,7 +108,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             && !source.is_history_view()
             && AnnotationSet::from_attributes(&object.record.attributes).is_none()
             && source_entry.group == access.directory_entry().group
-            && has_same_digests(&object.record, options.checksum_algorithm(&object.record));
+            && copy_would_keep_digests(&object.record, options.checksum_algorithm(&object.record));
         let CopyOutcome { result, checksum } = if shares_manifest {
             copy.copy_by_reference(&source_entry, &object, encryption).await?
         } else {
@@ -119,9 +120,9 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
                 let mut response = build_response(&record, checksum.as_ref());
                 let headers = response.headers_mut();
                 let source = &object.record;
-                version::insert_new_version_id(headers, record.version, record.null);
+                version::insert_version_id_unless_null(headers, record.version, record.null);
                 insert_expiration_header(headers, &access.loaded_bucket(), &request.key, &record);
-                version::insert_version_header(
+                version::insert_version_header_if_versioned(
                     headers,
                     version::COPY_SOURCE_VERSION_ID,
                     &copy.source.loaded_bucket(),
@@ -482,7 +483,7 @@ fn build_response(record: &VersionRecord, checksum: Option<&Checksum>) -> http::
 }
 
 /// Returns whether a copy with this checksum algorithm would have the same ETag and checksum as the source.
-fn has_same_digests(record: &VersionRecord, algorithm: ChecksumAlgorithm) -> bool {
+fn copy_would_keep_digests(record: &VersionRecord, algorithm: ChecksumAlgorithm) -> bool {
     let is_single_part = record.etag.parts.is_none();
     is_single_part
         && record

@@ -33,7 +33,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         modified_ms: parse_optional_header(&request.headers, IF_MATCH_TIME, parse_modified_ms)?,
         size: parse_optional_header(&request.headers, IF_MATCH_SIZE, |text| text.parse().ok())?,
     };
-    let provenance = replica::parse_write_provenance(&access, &request)?;
+    let provenance = replica::parse_origin_and_authorize_import(&access, &request)?;
     if let Some(provenance) = &provenance {
         replica::authorize_if_replica(&access, Some(provenance), replica::REPLICATE_DELETE).await?;
         let is_supported = provenance.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
@@ -50,7 +50,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         return Box::pin(receive_delete_marker(&access, provenance, &target.condition)).await;
     }
     if selector == VersionSelector::Current && force_delete::is_force_delete_requested(&request.headers) {
-        Box::pin(force_delete::reject_prefix_delete(&access)).await?;
+        Box::pin(force_delete::reject_if_prefix_of_other_keys(&access)).await?;
     }
     let bypass_governance = requests_governance_bypass(&request.headers);
     if bypass_governance {
@@ -64,10 +64,16 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let mut response = no_content();
     let headers = response.headers_mut();
     if let DeleteOutcome::Removed { version, null, .. } | DeleteOutcome::Marked { version, null } = deletion {
-        version::insert_version_header(headers, version::VERSION_ID, &access.loaded_bucket(), version, null);
+        version::insert_version_header_if_versioned(
+            headers,
+            version::VERSION_ID,
+            &access.loaded_bucket(),
+            version,
+            null,
+        );
     }
     if let DeleteOutcome::Removed { marker: true, .. } | DeleteOutcome::Marked { .. } = deletion {
-        version::insert_delete_marker(headers);
+        version::insert_delete_marker_header(headers);
     }
     Ok(response)
 }
@@ -113,7 +119,7 @@ async fn receive_delete_marker(
     };
     let mut response = no_content();
     version::insert_replica_version_id(response.headers_mut(), marker);
-    version::insert_delete_marker(response.headers_mut());
+    version::insert_delete_marker_header(response.headers_mut());
     Ok(response)
 }
 

@@ -23,17 +23,17 @@ pub(super) fn is_force_delete_requested(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `NotImplemented` if the key is a prefix of other objects.
-pub(super) async fn reject_prefix_delete(access: &BucketAccess) -> Result<(), S3Error> {
-    if is_prefix_of_other_keys(access).await? {
+pub(super) async fn reject_if_prefix_of_other_keys(access: &BucketAccess) -> Result<(), S3Error> {
+    if probe_for_keys_under_prefix(access).await? {
         return Err(S3Error::with_message(Code::NotImplemented, NOT_IMPLEMENTED_MESSAGE)
             .with_detail("Header", FORCE_DELETE_HEADER));
     }
     Ok(())
 }
 
-async fn is_prefix_of_other_keys(access: &BucketAccess) -> Result<bool, S3Error> {
+async fn probe_for_keys_under_prefix(access: &BucketAccess) -> Result<bool, S3Error> {
     let key = access.key();
-    match access.missing_key_error(Code::NoSuchKey.into()).await {
+    match access.no_such_key_or_access_denied(Code::NoSuchKey.into()).await {
         error if error.code == Code::NoSuchKey => {}
         // The response must not reveal other keys to a caller who may not list them.
         error if error.code == Code::AccessDenied => return Ok(key.ends_with('/')),

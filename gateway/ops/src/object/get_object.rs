@@ -7,7 +7,7 @@ use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::overrides::HeaderOverrides;
-use super::response::{RequestedBytes, ServedBytes, build_object_response};
+use super::response::{RequestedBytes, ServedBytes, build_object_response_head};
 use super::{conditions, disclosure, lineage, locate, metadata, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
@@ -36,8 +36,13 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         && range::is_suffix_of_empty_object(selection, object.record.size)
     {
         let served = ServedBytes { span: None, part: None };
-        let mut response =
-            build_object_response(&request, &access.loaded_bucket(), &object.record, RequestedBytes::Whole, &served);
+        let mut response = build_object_response_head(
+            &request,
+            &access.loaded_bucket(),
+            &object.record,
+            RequestedBytes::Whole,
+            &served,
+        );
         overrides.apply(response.headers_mut())?;
         disclosure::redact_lock_headers(&access, &object.record, response.headers_mut());
         return Ok(response);
@@ -47,11 +52,12 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     }
     let located = locate::to_located_range(&object.record, object.bytes, object.key)?;
     let served = ServedBytes { span: located.span, part: located.part };
-    let mut response = build_object_response(&request, &access.loaded_bucket(), &object.record, requested, &served);
+    let mut response =
+        build_object_response_head(&request, &access.loaded_bucket(), &object.record, requested, &served);
     overrides.apply(response.headers_mut())?;
     disclosure::redact_lock_headers(&access, &object.record, response.headers_mut());
-    lineage::insert_lineage_headers(&access, &request.headers, &object.record, response.headers_mut());
-    tagging::insert_tag_count(&access, &request.version, &object.record, response.headers_mut());
+    lineage::insert_lineage_if_requested(&access, &request.headers, &object.record, response.headers_mut());
+    tagging::insert_tag_count_if_readable(&access, &request.version, &object.record, response.headers_mut());
     *response.body_mut() = located.location.into_body(gateway.data_path(), entry.group).await?;
     Ok(response)
 }

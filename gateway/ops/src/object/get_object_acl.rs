@@ -17,5 +17,5 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
         true => (object.record.owner, object.record.attributes.label(VersionLabel::Acl)),
         false => (bucket.entry.owner, None),
     };
-    acl::acl_response(access.gateway(), owner, &Acl::decode_or_owner_only(label, owner)).await
+    acl::acl_response(access.gateway(), owner, &Acl::decode_or_owner_only_if_absent(label, owner)).await
 }

@@ -7,7 +7,7 @@ use cairn_gateway_core::encryption::CustomerKey;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::error::{Code, S3Error, lost_race_error};
+use cairn_gateway_protocol::error::{Code, S3Error, record_lost_race_error};
 use cairn_gateway_protocol::xml::{XmlDocument, format_http_date};
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::queries;
@@ -83,7 +83,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
             return Ok(build_response(&requested, &access.loaded_bucket(), &record, Some(parts)));
         }
     }
-    Err(lost_race_error(None))
+    Err(record_lost_race_error(None))
 }
 
 impl PartsPageRequest {
@@ -177,7 +177,7 @@ fn build_response(
     }
     let mut response = document.into_response();
     response.headers_mut().insert(LAST_MODIFIED, format_http_date(record.modified_ms));
-    version::insert_version_id(response.headers_mut(), bucket, record);
+    version::insert_version_id_if_versioned(response.headers_mut(), bucket, record);
     response
 }
 

@@ -14,6 +14,6 @@ pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
     let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
     let tags = TagSet::decode(object.record.attributes.label(VersionLabel::Tags))?;
     let mut response = tagging_to_xml(&tags).into_response();
-    version::insert_version_id(response.headers_mut(), &access.loaded_bucket(), &object.record);
+    version::insert_version_id_if_versioned(response.headers_mut(), &access.loaded_bucket(), &object.record);
     Ok(response)
 }

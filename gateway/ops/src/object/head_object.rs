@@ -9,7 +9,7 @@ use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::overrides::HeaderOverrides;
-use super::response::{RequestedBytes, ServedBytes, build_object_response};
+use super::response::{RequestedBytes, ServedBytes, build_object_response_head};
 use super::{conditions, disclosure, lineage, metadata, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadObject.html>
@@ -56,10 +56,10 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         }
         (RequestedBytes::Part(_), bytes @ LocatedBytes::Nothing) => return Err(error::log_unexpected_response(&bytes)),
     };
-    let mut response = build_object_response(&request, &access.loaded_bucket(), &record, requested, &served);
+    let mut response = build_object_response_head(&request, &access.loaded_bucket(), &record, requested, &served);
     overrides.apply(response.headers_mut())?;
     disclosure::redact_lock_headers(&access, &record, response.headers_mut());
-    lineage::insert_lineage_headers(&access, &request.headers, &record, response.headers_mut());
-    tagging::insert_tag_count(&access, &request.version, &record, response.headers_mut());
+    lineage::insert_lineage_if_requested(&access, &request.headers, &record, response.headers_mut());
+    tagging::insert_tag_count_if_readable(&access, &request.version, &record, response.headers_mut());
     Ok(response)
 }

@@ -44,7 +44,7 @@ fn redacted_lineage(access: &BucketAccess, site: SiteId, key: &str, record: &Ver
 }
 
 /// Adds the site id and a version's lineage to a response, if they are requested.
-pub(super) fn insert_lineage_headers(
+pub(super) fn insert_lineage_if_requested(
     access: &BucketAccess,
     request_headers: &HeaderMap,
     record: &VersionRecord,
@@ -58,7 +58,7 @@ pub(super) fn insert_lineage_headers(
 }
 
 /// Adds a version's lineage and retention to its entry in a listing.
-pub(crate) fn write_lineage_elements(
+pub(crate) fn write_lineage_and_retention(
     document: &mut XmlDocument,
     access: &BucketAccess,
     site: SiteId,
@@ -66,7 +66,7 @@ pub(crate) fn write_lineage_elements(
     record: &VersionRecord,
 ) {
     document.display_element(LINEAGE_ELEMENT, redacted_lineage(access, site, key, record));
-    if let Some(retention) = VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention
+    if let Some(retention) = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock)).retention
         && access.is_allowed_on_version("s3:GetObjectRetention", key, record)
     {
         document.text_element(RETENTION_ELEMENT, &lineage::format_retention(retention));
@@ -88,7 +88,7 @@ pub(super) async fn handle_find_copy(access: &BucketAccess, target_lineage: Line
     let site = access.site_id();
     lineage::insert_header(headers, SITE_HEADER, site);
     if let Some(record) = matching_version {
-        version::insert_version_id(headers, &access.loaded_bucket(), &record);
+        version::insert_version_id_if_versioned(headers, &access.loaded_bucket(), &record);
         lineage::insert_header(headers, LINEAGE_HEADER, Lineage::from_record(&record).with_default_site(site));
         lock::insert_lock_headers(headers, record.attributes.label(VersionLabel::Lock));
         disclosure::redact_lock_headers(access, &record, headers);

@@ -48,7 +48,7 @@ pub async fn put_retention(access: BucketAccess, mut request: GatewayRequest) ->
         parse_retention_xml(&document, now_ms())?
     };
     let access = access.reauthorized_with_lock(RequestedLock { retention, legal_hold: None }).await?;
-    apply_lock_change(&access, &request, LockChange::Retention(retention)).await
+    authorize_and_submit_lock_change(&access, &request, LockChange::Retention(retention)).await
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectLegalHold.html>
@@ -58,16 +58,20 @@ pub async fn put_legal_hold(access: BucketAccess, mut request: GatewayRequest) -
         read_legal_hold(&document)?
     };
     let access = access.reauthorized_with_lock(RequestedLock { retention: None, legal_hold: Some(legal_hold) }).await?;
-    apply_lock_change(&access, &request, LockChange::LegalHold(legal_hold)).await
+    authorize_and_submit_lock_change(&access, &request, LockChange::LegalHold(legal_hold)).await
 }
 
 async fn load_object_lock(access: &BucketAccess) -> Result<VersionLock, S3Error> {
     let (_, object) = metadata::load_version(access, ByteSelection::Nothing).await?;
     access.loaded_bucket().check_object_lock_enabled()?;
-    Ok(VersionLock::decode(object.record.attributes.label(VersionLabel::Lock)))
+    Ok(VersionLock::decode_or_lock_forever(object.record.attributes.label(VersionLabel::Lock)))
 }
 
-async fn apply_lock_change(access: &BucketAccess, request: &GatewayRequest, change: LockChange) -> HandlerResult {
+async fn authorize_and_submit_lock_change(
+    access: &BucketAccess,
+    request: &GatewayRequest,
+    change: LockChange,
+) -> HandlerResult {
     let revision = replica::parse_change_lineage(access, request)?.map(|lineage| lineage.legal_hold);
     if revision.is_some() {
         access.authorize_extra_action_on(replica::REPLICATE_OBJECT, access.key()).await?;
@@ -80,7 +84,8 @@ async fn apply_lock_change(access: &BucketAccess, request: &GatewayRequest, chan
     access.loaded_bucket().check_object_lock_enabled()?;
     let change = match change {
         LockChange::Retention(Some(requested)) => {
-            let current = VersionLock::decode(object.record.attributes.label(VersionLabel::Lock)).retention;
+            let current =
+                VersionLock::decode_or_lock_forever(object.record.attributes.label(VersionLabel::Lock)).retention;
             LockChange::Retention(Some(retention_to_store(requested, current, access.gateway().cluster_level())))
         }
         other => other,
@@ -96,7 +101,7 @@ async fn apply_lock_change(access: &BucketAccess, request: &GatewayRequest, chan
     };
     match access.submit_command(command).await?.1 {
         Ok(_) => Ok(Response::new(Body::empty())),
-        Err(Rejection::SourceChanged) => Err(version::missing_version_error(access, None).await),
+        Err(Rejection::SourceChanged) => Err(version::missing_version_or_denied_error(access, None).await),
         Err(rejection) => Err(metadata::rejection_to_error(rejection, access.key())),
     }
 }

@@ -9,7 +9,7 @@ use cairn_gateway_core::encryption::CustomerKey;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::shares;
 use cairn_gateway_data::{AgeTimer, DataPath, IncomingBody, PendingPieces, UploadedBody, with_current_age};
-use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, lost_race_error};
+use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection, record_lost_race_error};
 use cairn_gateway_protocol::lock::RequestedLock;
 use cairn_gateway_sse::{self as sse, DecryptedObject};
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
@@ -56,7 +56,9 @@ pub async fn load_version(
     };
     match access.query_bucket_group(query).await? {
         (entry, ObjectLookup { object: Some(object), .. }) => Ok((entry, *object)),
-        (_, ObjectLookup { marker, .. }) => Err(Box::pin(version::missing_version_error(access, marker)).await),
+        (_, ObjectLookup { marker, .. }) => {
+            Err(Box::pin(version::missing_version_or_denied_error(access, marker)).await)
+        }
     }
 }
 
@@ -70,8 +72,8 @@ pub async fn load_and_unseal(
     selection: ByteSelection,
     customer_key: Option<&CustomerKey>,
 ) -> Result<(Arc<DirectoryEntry>, DecryptedObject), S3Error> {
-    let (entry, object) = load_version_with_part(access, selection).await?;
-    Ok((entry, sse::unseal_key_and_metadata(access, object, customer_key).await?))
+    let (entry, object) = load_version_requiring_part(access, selection).await?;
+    Ok((entry, sse::authorize_and_decrypt_object(access, object, customer_key).await?))
 }
 
 /// Fetches the requested version and decrypts its metadata with [`sse::decrypt_metadata`], for a response without the
@@ -81,11 +83,11 @@ pub async fn load_and_unseal_metadata(
     selection: ByteSelection,
     customer_key: Option<&CustomerKey>,
 ) -> Result<DecryptedObject, S3Error> {
-    sse::decrypt_metadata(access, load_version_with_part(access, selection).await?.1, customer_key).await
+    sse::decrypt_metadata(access, load_version_requiring_part(access, selection).await?.1, customer_key).await
 }
 
 /// Fetches the requested version with [`load_version`]. Fails with `InvalidPartNumber` if it lacks the requested part.
-async fn load_version_with_part(
+async fn load_version_requiring_part(
     access: &BucketAccess,
     selection: ByteSelection,
 ) -> Result<(Arc<DirectoryEntry>, LocatedObject), S3Error> {
@@ -129,7 +131,7 @@ pub async fn authorize_write_condition(access: &BucketAccess, condition: &WriteC
 ///
 /// # Errors
 /// `InvalidArgument`, `AccessDenied`, or `InvalidRequest` if the bucket does not have Object Lock enabled.
-pub async fn authorize_requested_lock(access: &BucketAccess, headers: &HeaderMap) -> Result<RequestedLock, S3Error> {
+pub async fn parse_and_authorize_lock(access: &BucketAccess, headers: &HeaderMap) -> Result<RequestedLock, S3Error> {
     let mut lock = RequestedLock::from_headers(headers, now_ms())?;
     let level = access.gateway().cluster_level();
     lock.retention = lock.retention.map(|retention| super::lock::retention_to_store(retention, None, level));
@@ -176,7 +178,7 @@ pub async fn precheck_quota_if_large(
 ///
 /// # Errors
 /// `QuotaExceeded`.
-pub async fn check_append_quota(access: &BucketAccess, length: u64) -> Result<(), S3Error> {
+pub async fn precheck_append_quota_if_large(access: &BucketAccess, length: u64) -> Result<(), S3Error> {
     if length < 1 << 20 {
         return Ok(());
     }
@@ -328,7 +330,7 @@ pub async fn commit_body<C: TypedCommand>(
             Ok(CommandOutcome::Done) if entry.id != expected_bucket && entry.group == bucket_entry.group => {
                 expected_bucket = entry.id
             }
-            Ok(CommandOutcome::Done) if entry.id != expected_bucket => return Err(lost_race_error(None)),
+            Ok(CommandOutcome::Done) if entry.id != expected_bucket => return Err(record_lost_race_error(None)),
             Err(Rejection::TouchTooOld) => {
                 retouched = retouch_bodies(data_path, bucket_entry.group, guarded_command(entry.id)).await?
             }
@@ -379,7 +381,7 @@ pub fn rejection_to_error(rejection: Rejection, key: &str) -> S3Error {
         Rejection::UploadChanged => Code::InvalidPart.into(),
         Rejection::QuotaExceeded => Code::QuotaExceeded.into(),
         Rejection::SourceChanged => {
-            lost_race_error(Some("The copy source kept changing during the copy. Please try again."))
+            record_lost_race_error(Some("The copy source kept changing during the copy. Please try again."))
         }
         Rejection::TouchTooOld | Rejection::OperationTooOld => {
             record_failure_cause(format_args!("{rejection}"));
@@ -416,19 +418,19 @@ pub async fn compare_and_set_label(
         let expected = record.attributes.label(label).cloned();
         Command::SetLabel { bucket, key, version: record.version, label, expected, value: value.clone() }
     };
-    submit_label_change(access, bucket_state, command).await
+    try_submit_label_change(access, bucket_state, command).await
 }
 
 /// Submits the change of a label. Returns `false` if the label or the bucket's settings have changed meanwhile.
-pub(super) async fn submit_label_change(
+pub(super) async fn try_submit_label_change(
     access: &BucketAccess,
     bucket_state: &Bucket,
     command: impl Fn(BucketId) -> Command,
 ) -> Result<bool, S3Error> {
-    match access.submit_under_settings(bucket_state, command).await? {
+    match access.submit_unless_settings_changed(bucket_state, command).await? {
         Ok(_) => Ok(true),
         Err(Rejection::SourceChanged | Rejection::SettingsChanged) => Ok(false),
-        Err(Rejection::NoSuchKey) => Err(version::missing_version_error(access, None).await),
+        Err(Rejection::NoSuchKey) => Err(version::missing_version_or_denied_error(access, None).await),
         Err(rejection) => Err(rejection_to_error(rejection, access.key())),
     }
 }

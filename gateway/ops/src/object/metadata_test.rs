@@ -69,7 +69,7 @@ async fn a_body_is_stored_during_its_quota_check_only_if_no_quota_applied_recent
         if was_checked {
             precheck_quota_if_large(&access, incoming.length, None).await.unwrap();
         }
-        let pause = cluster.pause_next_query();
+        let pause = cluster.pause_after_next_query();
         let during_check = async {
             pause.wait().await;
             // Paused time advances only when nothing else can run.

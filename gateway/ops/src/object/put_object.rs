@@ -40,13 +40,14 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
     if request.version != RequestedVersion::Current {
         return Err(S3Error::with_message(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
-    let provenance = replica::parse_write_provenance(&access, &request)?;
-    let imported_etag = if provenance.is_some() { replica::authorize_imported_etag(&access, &request)? } else { None };
+    let provenance = replica::parse_origin_and_authorize_import(&access, &request)?;
+    let imported_etag =
+        if provenance.is_some() { replica::parse_and_authorize_imported_etag(&access, &request)? } else { None };
     let GatewayRequest { headers, payload, body, .. } = request;
     let attributes = attributes::parse_attribute_headers(&headers)?;
     cairn_gateway_protocol::limits::check_stored_headers_size(&attributes)?;
     let acl = RequestedAcl::from_headers(&headers)?;
-    let lock = metadata::authorize_requested_lock(&access, &headers).await?;
+    let lock = metadata::parse_and_authorize_lock(&access, &headers).await?;
     replica::authorize_if_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
     let tags = TagSet::from_headers(&headers)?.encode_unless_empty();
     let class_label = storage_class::parse_enabled_class(&headers, access.gateway().settings())?;
@@ -116,7 +117,7 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
             pending_pieces.wait_or_queue_repair().await;
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
-            version::insert_new_version_id(response.headers_mut(), record.version, record.null);
+            version::insert_version_id_unless_null(response.headers_mut(), record.version, record.null);
             append::insert_object_size(response.headers_mut(), &headers, &record);
             insert_expiration_header(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
             sse::insert_new_object_headers(response.headers_mut(), &record.attributes, &headers);

@@ -66,13 +66,13 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         let source_lookup = metadata::load_version(&source_access, ByteSelection::Nothing).await;
         // Check the token after fetching the source, which a duplicate of this request may have just renamed.
         if let Some(token_digests) = token_digests
-            && has_already_completed(&access, token_digests).await?
+            && look_up_token_completed(&access, token_digests).await?
         {
             return Ok(Response::new(Body::empty()));
         }
         let record = source_lookup?.1.record;
         access.reauthorize_with_object(&record).await?;
-        conditions::check_rename_source(headers, &record, now_ms())?;
+        conditions::check_rename_source_conditions(headers, &record, now_ms())?;
         if record.attributes.label(VersionLabel::Tags).is_some() && !may_see_tags {
             source_access.authorize_extra_action_on(source.tags_action(), source_access.key()).await?;
             access.authorize_new_object_tags().await?;
@@ -89,7 +89,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             // A canned ACL stands in for the real one, which may name deleted users and makes nothing newly public.
             access.authorize_new_object_acl(&RequestedAcl::Canned(CannedAcl::BucketOwnerRead)).await?;
         }
-        let replaces = check_destination_conditions(&access, headers).await?;
+        let replaces = resolve_allowed_overwrite(&access, headers).await?;
         let command = |bucket| Command::RenameObject {
             bucket,
             source_key: source.key.clone(),
@@ -116,7 +116,7 @@ fn grants_to_others(record: &VersionRecord, bucket: &Bucket) -> bool {
     let Some(label) = record.attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.enables_acls()) else {
         return false;
     };
-    Acl::decode_or_owner_only(Some(label), record.owner)
+    Acl::decode_or_owner_only_if_absent(Some(label), record.owner)
         != CannedAcl::BucketOwnerFullControl.to_acl(record.owner, bucket.entry.owner)
 }
 
@@ -177,7 +177,7 @@ fn idempotency_digests(request: &GatewayRequest, source: &CopySource) -> Result<
 ///
 /// # Errors
 /// `IdempotencyParameterMismatch` if the token was used for a different request.
-async fn has_already_completed(access: &BucketAccess, digests: TokenDigests) -> Result<bool, S3Error> {
+async fn look_up_token_completed(access: &BucketAccess, digests: TokenDigests) -> Result<bool, S3Error> {
     let query =
         |bucket| queries::Upload { bucket, key: String::new(), upload: token_id_in_bucket(bucket, &digests.token) };
     match access.query_bucket_group(query).await?.1 {
@@ -189,7 +189,7 @@ async fn has_already_completed(access: &BucketAccess, digests: TokenDigests) -> 
 
 /// Returns what the rename may overwrite: anything if the destination has no conditions, otherwise only the version (or
 /// the absence of one) that the conditions were checked against.
-async fn check_destination_conditions(access: &BucketAccess, headers: &HeaderMap) -> Result<RenameOverwrite, S3Error> {
+async fn resolve_allowed_overwrite(access: &BucketAccess, headers: &HeaderMap) -> Result<RenameOverwrite, S3Error> {
     if CONDITION_HEADERS.iter().all(|name| !headers.contains_key(*name)) {
         return Ok(RenameOverwrite::Anything);
     }
@@ -199,7 +199,7 @@ async fn check_destination_conditions(access: &BucketAccess, headers: &HeaderMap
         |bucket| queries::Object { bucket, key: access.key().to_owned(), which: selector, wanted: selection, limit: 0 };
     let object = access.query_bucket_group(query).await?.1.object;
     let record: Option<VersionRecord> = object.map(|object| object.record);
-    conditions::check_rename_target(headers, record.as_ref(), now_ms())?;
+    conditions::check_rename_target_conditions(headers, record.as_ref(), now_ms())?;
     Ok(record.map_or(RenameOverwrite::Nothing, |record| RenameOverwrite::Version(record.version)))
 }
 

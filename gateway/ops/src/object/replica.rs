@@ -55,7 +55,7 @@ pub(crate) fn is_replica_or_import(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `InvalidArgument`, or those of [`authorize_import`].
-pub(crate) fn parse_write_provenance(
+pub(crate) fn parse_origin_and_authorize_import(
     access: &BucketAccess,
     request: &GatewayRequest,
 ) -> Result<Option<Box<WriteProvenance>>, S3Error> {
@@ -102,7 +102,7 @@ pub(crate) fn authorize_import(access: &BucketAccess, request: &GatewayRequest) 
 }
 
 /// Parses and authorizes the ETag that an imported version is to keep.
-pub(crate) fn authorize_imported_etag(
+pub(crate) fn parse_and_authorize_imported_etag(
     access: &BucketAccess,
     request: &GatewayRequest,
 ) -> Result<Option<ETag>, S3Error> {

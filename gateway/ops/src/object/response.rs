@@ -109,7 +109,7 @@ pub struct ServedBytes {
 }
 
 /// Builds the status and headers of a GET or HEAD response. The caller adds the body of a GET.
-pub fn build_object_response(
+pub fn build_object_response_head(
     request: &GatewayRequest,
     bucket: &Bucket,
     record: &VersionRecord,
@@ -124,7 +124,7 @@ pub fn build_object_response(
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     headers.insert(LAST_MODIFIED, format_http_date(record.modified_ms));
     insert_etag(&record.etag, headers);
-    version::insert_version_id(headers, bucket, record);
+    version::insert_version_id_if_versioned(headers, bucket, record);
     lock::insert_lock_headers(headers, record.attributes.label(VersionLabel::Lock));
     encryption::insert_encryption_headers(headers, &record.attributes, &request.headers);
     // As in S3, a request for a specific version gets no expiration date, even if that version is the current one.

@@ -52,7 +52,7 @@ fn record(size: u64, parts: Option<u16>) -> VersionRecord {
 
 fn response_for(request: &GatewayRequest, record: &VersionRecord, served: &ServedBytes) -> Response<Body> {
     let bucket = plain_bucket();
-    build_object_response(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), served)
+    build_object_response_head(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), served)
 }
 
 const WITH_CHECKSUMS: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");

@@ -50,8 +50,8 @@ pub(super) async fn replace_object_tags(
             Command::Replication(Box::new(ReplicationCommand::Merge { bucket, key, version, revision, value }))
         };
         limits::check_label_change_size(&object.record.attributes, VersionLabel::Tags, value.as_ref())?;
-        if metadata::submit_label_change(access, &bucket_state, command).await? {
-            version::insert_version_id(headers, &bucket_state, &object.record);
+        if metadata::try_submit_label_change(access, &bucket_state, command).await? {
+            version::insert_version_id_if_versioned(headers, &bucket_state, &object.record);
             return Ok(());
         }
     }
@@ -68,7 +68,7 @@ pub fn may_read_tags(access: &BucketAccess, version: &RequestedVersion, object: 
 }
 
 /// Adds `x-amz-tagging-count` if the caller may read the object's tags.
-pub fn insert_tag_count(
+pub fn insert_tag_count_if_readable(
     access: &BucketAccess,
     version: &RequestedVersion,
     object: &VersionRecord,

@@ -28,7 +28,9 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
     for _ in 0..MAX_ATTEMPTS {
         let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
         let bucket = access.loaded_bucket();
-        if !VersionLock::decode(object.record.attributes.label(VersionLabel::Lock)).allows_delete(now_ms(), false) {
+        if !VersionLock::decode_or_lock_forever(object.record.attributes.label(VersionLabel::Lock))
+            .allows_delete(now_ms(), false)
+        {
             let problem = "The encryption type for the specified object can\u{2019}t be updated because that object is \
                            protected by S3 Object Lock.";
             return Err(S3Error::with_message(Code::AccessDenied, problem));

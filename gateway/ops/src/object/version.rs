@@ -20,7 +20,7 @@ pub const COPY_SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-co
 const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
 
 /// Adds a version id header, unless the bucket has never been versioned.
-pub fn insert_version_header(
+pub fn insert_version_header_if_versioned(
     headers: &mut HeaderMap,
     header: HeaderName,
     bucket: &Bucket,
@@ -35,7 +35,7 @@ pub fn insert_version_header(
 }
 
 /// Adds the id of a newly created version, unless it is the null version.
-pub fn insert_new_version_id(headers: &mut HeaderMap, version: VersionId, is_null: bool) {
+pub fn insert_version_id_unless_null(headers: &mut HeaderMap, version: VersionId, is_null: bool) {
     if !is_null && let Ok(value) = HeaderValue::try_from(version.to_string()) {
         headers.insert(VERSION_ID, value);
     }
@@ -44,32 +44,38 @@ pub fn insert_new_version_id(headers: &mut HeaderMap, version: VersionId, is_nul
 /// Adds the id that a repeated replica got when it first arrived, if that is known.
 pub(crate) fn insert_replica_version_id(headers: &mut HeaderMap, version: Option<VersionId>) {
     if let Some(version) = version {
-        insert_new_version_id(headers, version, false);
+        insert_version_id_unless_null(headers, version, false);
     }
 }
 
 /// Adds the id of the version that is being returned.
-pub fn insert_version_id(headers: &mut HeaderMap, bucket: &Bucket, record: &VersionRecord) {
-    insert_version_header(headers, VERSION_ID, bucket, record.version, record.null);
+pub fn insert_version_id_if_versioned(headers: &mut HeaderMap, bucket: &Bucket, record: &VersionRecord) {
+    insert_version_header_if_versioned(headers, VERSION_ID, bucket, record.version, record.null);
 }
 
 /// Adds `x-amz-delete-marker: true`.
-pub fn insert_delete_marker(headers: &mut HeaderMap) {
+pub fn insert_delete_marker_header(headers: &mut HeaderMap) {
     headers.insert(DELETE_MARKER, HeaderValue::from_static("true"));
 }
 
 /// Returns the error for a missing object, or for one hidden by the delete `marker`. A not-found error becomes
 /// `AccessDenied` if the caller may not list the bucket.
-pub async fn missing_version_error(access: &BucketAccess, marker: Option<DeleteMarker>) -> S3Error {
+pub async fn missing_version_or_denied_error(access: &BucketAccess, marker: Option<DeleteMarker>) -> S3Error {
     let mut headers = HeaderMap::new();
     if let Some(marker) = marker {
-        insert_delete_marker(&mut headers);
-        insert_version_header(&mut headers, VERSION_ID, &access.loaded_bucket(), marker.version, marker.null);
+        insert_delete_marker_header(&mut headers);
+        insert_version_header_if_versioned(
+            &mut headers,
+            VERSION_ID,
+            &access.loaded_bucket(),
+            marker.version,
+            marker.null,
+        );
     }
     let mut error = match (access.requested_version(), marker) {
-        (RequestedVersion::Current, _) => access.missing_key_error(no_such_key(access.key())).await,
+        (RequestedVersion::Current, _) => access.no_such_key_or_access_denied(no_such_key(access.key())).await,
         (RequestedVersion::Null | RequestedVersion::Id(_), None) => {
-            access.missing_key_error(no_such_version(access)).await
+            access.no_such_key_or_access_denied(no_such_version(access)).await
         }
         // A caller who has the marker's version id already knows that it exists.
         (RequestedVersion::Null | RequestedVersion::Id(_), Some(marker)) => {

@@ -28,10 +28,14 @@ fn an_acl_grants_access_to_its_grantees() {
 fn acls_and_ownership_survive_encoding() {
     for (_, canned) in CannedAcl::ALL {
         let acl = canned.to_acl(OWNER, OTHER);
-        assert_eq!(Acl::decode_or_owner_only(acl.encode_unless_default(OWNER).as_ref(), OWNER), acl);
+        assert_eq!(Acl::decode_or_owner_only_if_absent(acl.encode_unless_default(OWNER).as_ref(), OWNER), acl);
     }
     assert_eq!(CannedAcl::Private.to_acl(OWNER, OTHER).encode_unless_default(OWNER), None);
-    assert_eq!(Acl::decode_or_owner_only(Some(&Bytes::from_static(b"?")), OWNER), Acl(Vec::new()), "it grants nothing");
+    assert_eq!(
+        Acl::decode_or_owner_only_if_absent(Some(&Bytes::from_static(b"?")), OWNER),
+        Acl(Vec::new()),
+        "it grants nothing"
+    );
     let largest_acl = Acl(vec![(Grantee::User(UserId([0xff; 16])), AclPermission::FullControl); MAX_GRANTS]);
     let len = largest_acl.encode_unless_default(OWNER).map_or(0, |bytes| bytes.len());
     assert!(len < cairn_storage_api::meta::record::MAX_LABELS_LEN / 2, "{len}");

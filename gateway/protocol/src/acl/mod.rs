@@ -128,7 +128,7 @@ impl Acl {
     }
 
     /// Decodes a stored ACL. An unreadable ACL grants nothing.
-    pub fn decode_or_owner_only(bytes: Option<&Bytes>, owner: UserId) -> Self {
+    pub fn decode_or_owner_only_if_absent(bytes: Option<&Bytes>, owner: UserId) -> Self {
         match bytes {
             None => Self::owner_only(owner),
             Some(bytes) => serde_json::from_slice(bytes).unwrap_or_else(|error| {
@@ -139,12 +139,12 @@ impl Acl {
     }
 
     pub fn allows(&self, caller: AclCaller, required: AclPermission) -> bool {
-        self.allows_ignoring_user(None, caller, required)
+        self.allows_without_grants_to_user(None, caller, required)
     }
 
     /// Whether the ACL gives `caller` the permission `required`, not counting the grants that name the user
     /// `ignored_user`.
-    pub fn allows_ignoring_user(
+    pub fn allows_without_grants_to_user(
         &self,
         ignored_user: Option<UserId>,
         caller: AclCaller,

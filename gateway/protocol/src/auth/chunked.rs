@@ -147,14 +147,14 @@ impl AwsChunkedDecoder {
     /// Consumes the next piece of the body, and appends its payload bytes to `out` without copying. After an error,
     /// every further call fails too.
     pub fn decode_into(&mut self, input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
-        let result = self.advance(input, out);
+        let result = self.decode_and_verify_input(input, out);
         if result.is_err() {
             self.state = DecoderState::Failed;
         }
         result
     }
 
-    fn advance(&mut self, mut input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
+    fn decode_and_verify_input(&mut self, mut input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
         while !input.is_empty() {
             match self.state {
                 DecoderState::ChunkHeader => {
@@ -199,7 +199,7 @@ impl AwsChunkedDecoder {
                     )?;
                     if let Some(line) = line {
                         self.trailer_bytes += line.len();
-                        self.parse_trailer_line(strip_line_ending(&line))?;
+                        self.record_trailer_line(strip_line_ending(&line))?;
                     }
                 }
                 DecoderState::Failed => return Err(AuthError::Truncated),
@@ -255,7 +255,7 @@ impl AwsChunkedDecoder {
     }
 
     /// Parses a trailer line, `name:value`. Blank lines are skipped, because HTTP framing marks the end of the body.
-    fn parse_trailer_line(&mut self, line: &[u8]) -> Result<(), AuthError> {
+    fn record_trailer_line(&mut self, line: &[u8]) -> Result<(), AuthError> {
         if line.is_empty() {
             return Ok(());
         }
@@ -294,7 +294,7 @@ impl AwsChunkedDecoder {
         }
         // The last line's terminator may be missing or incomplete.
         let line = std::mem::take(&mut self.line);
-        self.parse_trailer_line(strip_line_ending(&line))?;
+        self.record_trailer_line(strip_line_ending(&line))?;
         let Some(declared) = &self.payload.trailers else {
             return Ok(self.trailers);
         };

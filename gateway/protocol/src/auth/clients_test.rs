@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::date::SigningTime;
 use super::examples_test::{ACCESS_KEY, SECRET_KEY};
-use super::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_authentication};
+use super::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_and_precheck_auth};
 
 /// The client, its configured region, its time, and its request head, without the headers that are never signed.
 const CLIENT_REQUESTS: &[(&str, &str, &str, &str)] = &[
@@ -236,7 +236,7 @@ impl RecordedRequest {
         let head =
             RequestHead { method: &self.method, raw_path, raw_query, headers: &self.headers, bucket_of_host: "" };
         let now_ms = SigningTime::from_iso_basic(time).unwrap().unix_ms();
-        match parse_authentication(&head, &SignatureRules::for_s3(region), now_ms)? {
+        match parse_and_precheck_auth(&head, &SignatureRules::for_s3(region), now_ms)? {
             ParsedAuth::Signed(signed) => {
                 assert_eq!(signed.access_key(), ACCESS_KEY);
                 signed.verify(SECRET_KEY)

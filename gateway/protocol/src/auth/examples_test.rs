@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use super::sign::{self, RequestToSign, SigningCredentials};
 use super::{
     AuthError, AwsChunkedDecoder, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, SignedRequest,
-    parse_authentication,
+    parse_and_precheck_auth,
 };
 use crate::error::{Code, S3Error};
 
@@ -95,7 +95,7 @@ impl V4TestRequest {
             headers: &self.headers,
             bucket_of_host: "",
         };
-        parse_authentication(&head, &SignatureRules::for_s3("us-east-1"), now_ms)
+        parse_and_precheck_auth(&head, &SignatureRules::for_s3("us-east-1"), now_ms)
     }
 
     pub(super) fn parse_signed(&self) -> Result<Box<SignedRequest>, AuthError> {

@@ -12,7 +12,7 @@ use sha1::Sha1;
 
 use super::canonical::{CanonicalRequest, CanonicalVariants};
 use super::sign::{RequestToSign, SigningCredentials, build_signature_headers, presigned_query, uri_encode};
-use super::{AuthError, ParsedAuth, PayloadEncoding, SignatureRules, SignedRequest, parse_authentication, version2};
+use super::{AuthError, ParsedAuth, PayloadEncoding, SignatureRules, SignedRequest, parse_and_precheck_auth, version2};
 use crate::auth::fuzz_head::{self, FuzzHead, decode_parameters, split_at_nul};
 use crate::operation::RequestTarget;
 
@@ -169,7 +169,7 @@ pub fn canonical_request(data: &[u8]) -> bool {
 
 /// Parses the head's signature. Returns `None` for an anonymous request.
 fn parse_signature(head: &FuzzHead, bucket: &str, now_ms: u64) -> Result<Option<SignedRequest>, AuthError> {
-    match parse_authentication(&head.as_request_head(bucket), &rules(), now_ms)? {
+    match parse_and_precheck_auth(&head.as_request_head(bucket), &rules(), now_ms)? {
         ParsedAuth::Signed(signed) => Ok(Some(*signed)),
         ParsedAuth::Anonymous(_) => Ok(None),
     }

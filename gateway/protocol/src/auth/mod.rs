@@ -1,6 +1,6 @@
 //! Authentication: verifies the signatures of requests and bodies. Uses no clock, network or lookups of its own.
 //!
-//! [`parse_authentication`] extracts the claimed access key from a request head, and the caller looks up its secret.
+//! [`parse_and_precheck_auth`] extracts the claimed access key from a request head, and the caller looks up its secret.
 //! [`SignedRequest::verify`] then checks the signature, and returns how to check the body. An `aws-chunked` body goes
 //! through an [`AwsChunkedDecoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
 //!
@@ -34,7 +34,7 @@ pub use chunked::{AwsChunkedDecoder, ChunkedPayload};
 pub use error::{AuthError, SignatureLocation, SignatureMismatch};
 pub use post::{FormSignatureError, SignedForm};
 pub use signature::{SigningKeyCache, derive_signing_key};
-pub use verify::{ParsedAuth, SignedRequest, parse_authentication};
+pub use verify::{ParsedAuth, SignedRequest, parse_and_precheck_auth};
 
 #[cfg(test)]
 mod clients_test;

@@ -13,7 +13,7 @@ use crate::checksum;
 ///
 /// As in S3, the list may omit `x-amz-content-sha256` if its value is `body_hash`, the last line of the canonical
 /// request. The signature then covers that value anyway.
-pub(super) fn check_signed_headers(
+pub(super) fn check_and_lowercase_signed_list(
     list: &str,
     headers: &HeaderMap,
     body_hash: &str,
@@ -63,7 +63,7 @@ pub(super) fn check_signed_headers(
 /// `x-amz-*` headers in `list`, but moves their values into the query, from which `parameters` were read.
 ///
 /// A listed checksum must still be sent as a header, because one in the query is not compared with the body.
-pub(super) fn with_listed_parameters<'a>(
+pub(super) fn with_signed_query_headers<'a>(
     list: &str,
     headers: &'a HeaderMap,
     parameters: &[(HeaderName, HeaderValue)],

@@ -4,7 +4,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::sign::{self, RequestToSign, SigningCredentials};
-use super::{ParsedAuth, RequestHead, SignatureRules, parse_authentication};
+use super::{ParsedAuth, RequestHead, SignatureRules, parse_and_precheck_auth};
 
 const CREDENTIALS: SigningCredentials =
     SigningCredentials { access_key: "AKIDEXAMPLE", secret_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY" };
@@ -124,7 +124,7 @@ impl SuiteCase {
 }
 
 fn is_accepted(head: &RequestHead, rules: &SignatureRules, name: &str) -> bool {
-    match parse_authentication(head, rules, NOW_MS) {
+    match parse_and_precheck_auth(head, rules, NOW_MS) {
         Ok(ParsedAuth::Signed(signed)) => {
             assert_eq!(signed.access_key(), CREDENTIALS.access_key, "{name}");
             signed.verify(CREDENTIALS.secret_key).is_ok()

@@ -16,7 +16,7 @@ use super::date::SigningTime;
 use super::error::{AuthError, SignatureLocation, SignatureMismatch};
 use super::sign::UNSIGNED_PAYLOAD;
 use super::signature::{self, ALGORITHM, CredentialScope, EMPTY_SHA256, HexSignature, SigningKeyCache};
-use super::signed_headers::{check_signed_headers, with_listed_parameters};
+use super::signed_headers::{check_and_lowercase_signed_list, with_signed_query_headers};
 use super::{PayloadEncoding, RequestHead, SignatureRules, query, version2};
 
 /// Maximum difference between a request's time and the server's, in either direction.
@@ -78,7 +78,11 @@ struct PresignedParams<'a> {
 
 /// Parses a request's authentication, and runs all checks that do not need the secret. `now_ms` is in Unix
 /// milliseconds.
-pub fn parse_authentication(head: &RequestHead, rules: &SignatureRules, now_ms: u64) -> Result<ParsedAuth, AuthError> {
+pub fn parse_and_precheck_auth(
+    head: &RequestHead,
+    rules: &SignatureRules,
+    now_ms: u64,
+) -> Result<ParsedAuth, AuthError> {
     let authorization = match head.headers.get(header::AUTHORIZATION) {
         // S3 treats an empty header as absent.
         Some(value) => Some(value.to_str().map_err(|_| AuthError::UnknownMechanism)?.trim()).filter(|v| !v.is_empty()),
@@ -176,7 +180,8 @@ fn parse_header_auth(
         _ if has_no_body(head.headers) => EMPTY_SHA256,
         _ => return Err(AuthError::NoContentSha256),
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, SignatureLocation::Header)?;
+    let signed_headers =
+        check_and_lowercase_signed_list(&signed_headers, head.headers, body_hash, SignatureLocation::Header)?;
     let canonical = canonical_request(head, rules, &signed_headers, body_hash);
     Ok(SignedRequest {
         signed_data: SignedData::Version4 {
@@ -223,7 +228,7 @@ fn parse_presigned_auth(head: &RequestHead, rules: &SignatureRules, now_ms: u64)
     if now_ms > expires_at_ms {
         return Err(AuthError::Expired { expires_seconds: Some(expires_seconds), expires_at_ms, now_ms });
     }
-    let headers = with_listed_parameters(&signed_headers, head.headers, &presigned.headers)?;
+    let headers = with_signed_query_headers(&signed_headers, head.headers, &presigned.headers)?;
     let head = &RequestHead { headers: &headers, ..*head };
     let body_hash = match (&presigned.content_sha256, head.headers.get(CONTENT_SHA256), &rules.assumed_body_hash) {
         (Some(value), ..) if !value.is_empty() => value,
@@ -231,7 +236,8 @@ fn parse_presigned_auth(head: &RequestHead, rules: &SignatureRules, now_ms: u64)
         (.., Some(assumed)) => assumed,
         _ => UNSIGNED_PAYLOAD,
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, SignatureLocation::Query)?;
+    let signed_headers =
+        check_and_lowercase_signed_list(&signed_headers, head.headers, body_hash, SignatureLocation::Query)?;
     let canonical = CanonicalRequest {
         skip_parameter: Some("X-Amz-Signature"),
         ..canonical_request(head, rules, &signed_headers, body_hash)
@@ -361,11 +367,15 @@ impl SignedRequest {
 
     /// Verifies the signature with `secret`, and returns how to check the body.
     pub fn verify(&self, secret: &str) -> Result<PayloadEncoding, AuthError> {
-        self.verify_cached(secret, &SigningKeyCache::default())
+        self.verify_with_signing_key_cache(secret, &SigningKeyCache::default())
     }
 
     /// Verifies the signature as [`Self::verify`] does, using the signing key cache that belongs to this secret.
-    pub fn verify_cached(&self, secret: &str, cache: &SigningKeyCache) -> Result<PayloadEncoding, AuthError> {
+    pub fn verify_with_signing_key_cache(
+        &self,
+        secret: &str,
+        cache: &SigningKeyCache,
+    ) -> Result<PayloadEncoding, AuthError> {
         let mut chain_seed = None;
         match &self.signed_data {
             SignedData::Version4 { scope, timestamp, variants } => {

@@ -6,7 +6,7 @@ use crate::auth::examples_test::{
     ACCESS_KEY, EMPTY_BODY_SHA256, NOW_MS, SECRET_KEY, V4TestRequest, authorization_header, error_detail,
 };
 use crate::auth::sign::{self, RequestToSign, SigningCredentials};
-use crate::auth::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_authentication};
+use crate::auth::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_and_precheck_auth};
 use crate::error::{Code, S3Error};
 
 const MINUTE_MS: u64 = 60_000;
@@ -91,11 +91,11 @@ fn any_region_is_accepted_if_none_is_configured() {
             bucket_of_host: "",
         };
         let any = SignatureRules { any_region: true, ..SignatureRules::for_s3("us-east-1") };
-        let Ok(ParsedAuth::Signed(signed)) = parse_authentication(&head, &any, NOW_MS) else { panic!("{region}") };
+        let Ok(ParsedAuth::Signed(signed)) = parse_and_precheck_auth(&head, &any, NOW_MS) else { panic!("{region}") };
         assert!(signed.verify(SECRET_KEY).is_ok(), "{region}");
         assert!(signed.verify("other").is_err(), "{region}");
         assert_eq!(
-            parse_authentication(&head, &SignatureRules::for_s3("us-east-1"), NOW_MS).is_ok(),
+            parse_and_precheck_auth(&head, &SignatureRules::for_s3("us-east-1"), NOW_MS).is_ok(),
             region == "us-east-1",
             "{region}"
         );

@@ -117,14 +117,14 @@ pub(super) fn parse_header(head: &RequestHead, credentials: &str, now_ms: u64) -
     if signing_time.unix_ms().abs_diff(now_ms) > MAX_SKEW_MS {
         return Err(AuthError::TimeTooSkewed { request_ms: signing_time.unix_ms(), now_ms });
     }
-    check_subresources(head.raw_query, SignatureLocation::Header)?;
+    reject_ambiguous_subresources(head.raw_query, SignatureLocation::Header)?;
     // `x-amz-date` is signed with the other `x-amz-*` headers instead.
     let date =
         if head.headers.contains_key("x-amz-date") { &b""[..] } else { header_bytes(head.headers, header::DATE) };
     Ok(V2Signature {
         access_key: access_key.to_owned(),
         signature: signature.to_owned(),
-        strings_to_sign: strings_to_sign(head, date, &[]),
+        strings_to_sign: candidate_strings_to_sign(head, date, &[]),
         headers: Vec::new(),
         location: SignatureLocation::Header,
     })
@@ -156,7 +156,7 @@ pub(super) fn parse_query(head: &RequestHead, now_ms: u64) -> Result<V2Signature
     let (Some(access_key), Some(signature), Some(expires)) = (access_key, signature, expires) else {
         return Err(AuthError::IncompleteVersion2);
     };
-    check_subresources(head.raw_query, SignatureLocation::Query)?;
+    reject_ambiguous_subresources(head.raw_query, SignatureLocation::Query)?;
     if !expires.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(AuthError::InvalidExpires(expires));
     }
@@ -166,7 +166,7 @@ pub(super) fn parse_query(head: &RequestHead, now_ms: u64) -> Result<V2Signature
         return Err(AuthError::Expired { expires_seconds: None, expires_at_ms, now_ms });
     }
     Ok(V2Signature {
-        strings_to_sign: strings_to_sign(head, expires.as_bytes(), &headers),
+        strings_to_sign: candidate_strings_to_sign(head, expires.as_bytes(), &headers),
         access_key,
         signature,
         headers,
@@ -195,7 +195,11 @@ pub(super) fn is_valid_signature(signature: &str, strings: &[Vec<u8>], secret: &
     })
 }
 
-fn strings_to_sign(head: &RequestHead, date: &[u8], query_headers: &[(HeaderName, HeaderValue)]) -> Vec<Vec<u8>> {
+fn candidate_strings_to_sign(
+    head: &RequestHead,
+    date: &[u8],
+    query_headers: &[(HeaderName, HeaderValue)],
+) -> Vec<Vec<u8>> {
     let mut common_prefix = Vec::with_capacity(256);
     let header_or_param = |name: HeaderName| match head.headers.get(&name) {
         Some(_) => header_bytes(head.headers, name),
@@ -279,7 +283,7 @@ fn is_subresource_bytes(name: &[u8]) -> bool {
 
 /// Rejects a value that contains what looks like another subresource. Subresources are signed decoded, so an escaped
 /// `&` or `=` signs like a separator, and the signature could otherwise be reused for a different request.
-fn check_subresources(raw_query: &str, location: SignatureLocation) -> Result<(), AuthError> {
+fn reject_ambiguous_subresources(raw_query: &str, location: SignatureLocation) -> Result<(), AuthError> {
     let names_subresource = |piece: &[u8]| piece.split(|byte| *byte == b'=').next().is_some_and(is_subresource_bytes);
     let is_ambiguous = |value: Cow<'_, [u8]>| value.split(|byte| *byte == b'&').skip(1).any(names_subresource);
     if subresources(raw_query).filter_map(|(_, value)| value).any(is_ambiguous) {

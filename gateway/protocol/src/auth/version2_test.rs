@@ -1,7 +1,7 @@
 use http::Method;
 
 use super::*;
-use crate::auth::{ParsedAuth, PayloadEncoding, SignatureRules, parse_authentication};
+use crate::auth::{ParsedAuth, PayloadEncoding, SignatureRules, parse_and_precheck_auth};
 use crate::error::{Code, S3Error};
 use crate::table::OPERATION_TABLE;
 
@@ -49,7 +49,7 @@ impl V2TestRequest {
         let (raw_path, raw_query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let head =
             RequestHead { method: &self.method, raw_path, raw_query, headers: &headers, bucket_of_host: self.bucket };
-        match parse_authentication(&head, rules, now_ms)? {
+        match parse_and_precheck_auth(&head, rules, now_ms)? {
             ParsedAuth::Signed(signed) => {
                 assert_eq!(signed.access_key(), ACCESS_KEY);
                 Ok(signed.verify(secret)?)
@@ -295,7 +295,7 @@ fn only_subresources_and_overrides_are_signed_sorted_and_decoded() {
         let method = Method::GET;
         let head =
             RequestHead { method: &method, raw_path: "/b/k", raw_query: query, headers: &headers, bucket_of_host: "" };
-        let strings = strings_to_sign(&head, b"", &[]);
+        let strings = candidate_strings_to_sign(&head, b"", &[]);
         String::from_utf8(strings[0].clone()).unwrap().rsplit('\n').next().unwrap().to_owned()
     };
     let all = "versionId=null&response-content-type=a%2Fb%26c&uploadId=x&prefix=p&response-expires=e&acl&partNumber=1";

@@ -92,7 +92,7 @@ impl FormFields {
     ///
     /// # Errors
     /// `InvalidArgument` for a field that is not a valid header, or a header that must be a field. Also any tag error.
-    pub fn to_headers(&self, request: &HeaderMap, length: u64) -> Result<HeaderMap, S3Error> {
+    pub fn to_put_object_headers(&self, request: &HeaderMap, length: u64) -> Result<HeaderMap, S3Error> {
         let invalid = |name: &str, problem: &str| {
             Err(S3Error::with_message(Code::InvalidArgument, problem).with_detail("ArgumentName", name))
         };
@@ -203,7 +203,7 @@ mod tests {
             pair("content-type", "multipart/form-data"),
             pair("cache-control", "no-cache"),
         ]);
-        let headers = fields.to_headers(&request, 7).unwrap();
+        let headers = fields.to_put_object_headers(&request, 7).unwrap();
         assert_eq!(headers.len(), 6, "{headers:?}");
         assert_eq!((&headers["content-type"], &headers["content-length"]), (&"text/plain".parse().unwrap(), &7.into()));
         assert_eq!(
@@ -216,8 +216,8 @@ mod tests {
             "b",
             "",
         );
-        assert_eq!(twice.unwrap().to_headers(&request, 7).unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(twice.unwrap().to_put_object_headers(&request, 7).unwrap_err().code, Code::InvalidArgument);
         let signed_elsewhere = HeaderMap::from_iter([pair("x-amz-acl", "public-read")]);
-        assert_eq!(fields.to_headers(&signed_elsewhere, 7).unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(fields.to_put_object_headers(&signed_elsewhere, 7).unwrap_err().code, Code::InvalidArgument);
     }
 }

@@ -136,7 +136,7 @@ impl OperationSpec {
         Self { version_actions: actions, versioned: true, ..self }
     }
 
-    const fn max_body_len(self, document_len: usize) -> Self {
+    const fn with_max_body_len(self, document_len: usize) -> Self {
         Self { document_len, ..self }
     }
 
@@ -191,30 +191,30 @@ const NEW_BUCKET_TAGS: ConditionKeySet = K::BUCKET_TAGS.union(K::BUCKET_TAG_KEYS
 pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBuckets, "GET", Service, "").needs_actions(&["s3:ListAllMyBuckets"]),
 
-    spec(O::CreateBucket, "PUT", Bucket, "").needs_actions(&["s3:CreateBucket"]).max_body_len(64 << 10)
+    spec(O::CreateBucket, "PUT", Bucket, "").needs_actions(&["s3:CreateBucket"]).with_max_body_len(64 << 10)
         .accepts_headers(&[P::Acl])
         .condition_keys(K::ACL.union(K::OWNERSHIP)).deferred_keys(NEW_BUCKET_TAGS),
     spec(O::HeadBucket, "HEAD", Bucket, "").needs_actions(LIST_BUCKET),
     spec(O::DeleteBucket, "DELETE", Bucket, "").needs_actions(&["s3:DeleteBucket"]),
     spec(O::GetBucketLocation, "GET", Bucket, "location").needs_actions(&["s3:GetBucketLocation"]),
     spec(O::GetBucketVersioning, "GET", Bucket, "versioning").needs_actions(&["s3:GetBucketVersioning"]),
-    spec(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs_actions(&["s3:PutBucketVersioning"]).max_body_len(16 << 10),
+    spec(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs_actions(&["s3:PutBucketVersioning"]).with_max_body_len(16 << 10),
     spec(O::GetBucketLifecycleConfiguration, "GET", Bucket, "lifecycle").needs_actions(&["s3:GetLifecycleConfiguration"]),
     spec(O::PutBucketLifecycleConfiguration, "PUT", Bucket, "lifecycle").needs_actions(&["s3:PutLifecycleConfiguration"])
-        .max_body_len(1 << 20),
+        .with_max_body_len(1 << 20),
     spec(O::DeleteBucketLifecycle, "DELETE", Bucket, "lifecycle").needs_actions(&["s3:PutLifecycleConfiguration"]),
     spec(O::GetObjectLockConfiguration, "GET", Bucket, "object-lock")
         .needs_actions(&["s3:GetBucketObjectLockConfiguration"]),
     spec(O::PutObjectLockConfiguration, "PUT", Bucket, "object-lock")
-        .needs_actions(&["s3:PutBucketObjectLockConfiguration"]).max_body_len(16 << 10),
+        .needs_actions(&["s3:PutBucketObjectLockConfiguration"]).with_max_body_len(16 << 10),
     spec(O::GetBucketAcl, "GET", Bucket, "acl").needs_actions(&["s3:GetBucketAcl"]),
-    spec(O::PutBucketAcl, "PUT", Bucket, "acl").needs_actions(&["s3:PutBucketAcl"]).max_body_len(64 << 10)
+    spec(O::PutBucketAcl, "PUT", Bucket, "acl").needs_actions(&["s3:PutBucketAcl"]).with_max_body_len(64 << 10)
         .accepts_headers(&[P::Acl])
         .deferred_keys(K::ACL),
     spec(O::GetBucketOwnershipControls, "GET", Bucket, "ownershipControls")
         .needs_actions(&["s3:GetBucketOwnershipControls"]),
     spec(O::PutBucketOwnershipControls, "PUT", Bucket, "ownershipControls")
-        .needs_actions(&["s3:PutBucketOwnershipControls"]).max_body_len(16 << 10),
+        .needs_actions(&["s3:PutBucketOwnershipControls"]).with_max_body_len(16 << 10),
     spec(O::DeleteBucketOwnershipControls, "DELETE", Bucket, "ownershipControls")
         .needs_actions(&["s3:PutBucketOwnershipControls"]),
     spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(OperationSelector::Value("list-type", "2")).needs_actions(LIST_BUCKET)
@@ -225,48 +225,48 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
         .condition_keys(K::LISTING),
     spec(O::ListMultipartUploads, "GET", Bucket, "uploads").needs_actions(&["s3:ListBucketMultipartUploads"]),
     spec(O::GetBucketPolicy, "GET", Bucket, "policy").needs_actions(&["s3:GetBucketPolicy"]),
-    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs_actions(&["s3:PutBucketPolicy"]).max_body_len(policy::MAX_POLICY_LEN),
+    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs_actions(&["s3:PutBucketPolicy"]).with_max_body_len(policy::MAX_POLICY_LEN),
     spec(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs_actions(&["s3:DeleteBucketPolicy"]),
     spec(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs_actions(&["s3:GetBucketPolicyStatus"]),
     spec(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs_actions(&["s3:GetBucketPublicAccessBlock"]),
     spec(O::PutPublicAccessBlock, "PUT", Bucket, "publicAccessBlock").needs_actions(&["s3:PutBucketPublicAccessBlock"])
-        .max_body_len(16 << 10),
+        .with_max_body_len(16 << 10),
     spec(O::DeletePublicAccessBlock, "DELETE", Bucket, "publicAccessBlock")
         .needs_actions(&["s3:PutBucketPublicAccessBlock"]),
     spec(O::GetBucketEncryption, "GET", Bucket, "encryption").needs_actions(&["s3:GetEncryptionConfiguration"]),
     spec(O::PutBucketEncryption, "PUT", Bucket, "encryption").needs_actions(&["s3:PutEncryptionConfiguration"])
-        .max_body_len(16 << 10),
+        .with_max_body_len(16 << 10),
     spec(O::DeleteBucketEncryption, "DELETE", Bucket, "encryption").needs_actions(&["s3:PutEncryptionConfiguration"]),
     spec(O::GetBucketLogging, "GET", Bucket, "logging").needs_actions(&["s3:GetBucketLogging"]),
-    spec(O::PutBucketLogging, "PUT", Bucket, "logging").needs_actions(&["s3:PutBucketLogging"]).max_body_len(16 << 10),
+    spec(O::PutBucketLogging, "PUT", Bucket, "logging").needs_actions(&["s3:PutBucketLogging"]).with_max_body_len(16 << 10),
     spec(O::GetBucketCors, "GET", Bucket, "cors").needs_actions(&["s3:GetBucketCORS"]),
-    spec(O::PutBucketCors, "PUT", Bucket, "cors").needs_actions(&["s3:PutBucketCORS"]).max_body_len(64 << 10),
+    spec(O::PutBucketCors, "PUT", Bucket, "cors").needs_actions(&["s3:PutBucketCORS"]).with_max_body_len(64 << 10),
     spec(O::DeleteBucketCors, "DELETE", Bucket, "cors").needs_actions(&["s3:PutBucketCORS"]),
     spec(O::GetBucketWebsite, "GET", Bucket, "website").needs_actions(&["s3:GetBucketWebsite"]),
-    spec(O::PutBucketWebsite, "PUT", Bucket, "website").needs_actions(&["s3:PutBucketWebsite"]).max_body_len(128 << 10),
+    spec(O::PutBucketWebsite, "PUT", Bucket, "website").needs_actions(&["s3:PutBucketWebsite"]).with_max_body_len(128 << 10),
     spec(O::DeleteBucketWebsite, "DELETE", Bucket, "website").needs_actions(&["s3:DeleteBucketWebsite"]),
     spec(O::GetBucketTagging, "GET", Bucket, "tagging").needs_actions(&["s3:GetBucketTagging"]),
-    spec(O::PutBucketTagging, "PUT", Bucket, "tagging").needs_actions(&["s3:PutBucketTagging"]).max_body_len(256 << 10),
+    spec(O::PutBucketTagging, "PUT", Bucket, "tagging").needs_actions(&["s3:PutBucketTagging"]).with_max_body_len(256 << 10),
     spec(O::DeleteBucketTagging, "DELETE", Bucket, "tagging").needs_actions(&["s3:PutBucketTagging"]),
     spec(O::GetBucketAbac, "GET", Bucket, "abac").needs_actions(&["s3:GetBucketAbac"]),
-    spec(O::PutBucketAbac, "PUT", Bucket, "abac").needs_actions(&["s3:PutBucketAbac"]).max_body_len(16 << 10),
+    spec(O::PutBucketAbac, "PUT", Bucket, "abac").needs_actions(&["s3:PutBucketAbac"]).with_max_body_len(16 << 10),
     spec(O::ListTagsForResource, "GET", Bucket, RESOURCE_TAGS).needs_actions(&["s3:ListTagsForResource"]),
-    spec(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs_actions(&["s3:TagResource"]).max_body_len(256 << 10)
+    spec(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs_actions(&["s3:TagResource"]).with_max_body_len(256 << 10)
         .deferred_keys(NEW_BUCKET_TAGS),
     spec(O::UntagResource, "DELETE", Bucket, RESOURCE_TAGS).requires_param("tagKeys").needs_actions(&["s3:UntagResource"])
         .deferred_keys(K::BUCKET_TAG_KEYS),
     spec(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs_actions(&["s3:GetBucketNotification"]),
     spec(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs_actions(&["s3:PutBucketNotification"])
-        .max_body_len(64 << 10),
+        .with_max_body_len(64 << 10),
     spec(O::GetBucketReplication, "GET", Bucket, "replication").needs_actions(&["s3:GetReplicationConfiguration"]),
     spec(O::PutBucketReplication, "PUT", Bucket, "replication").needs_actions(&["s3:PutReplicationConfiguration"])
-        .max_body_len(1 << 20),
+        .with_max_body_len(1 << 20),
     spec(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs_actions(&["s3:PutReplicationConfiguration"]),
     // These two are MinIO's.
     spec(O::ListenBucketNotification, "GET", Bucket, "events").needs_actions(&["s3:ListenBucketNotification"]),
     spec(O::ListenNotification, "GET", Service, "events").needs_actions(&["s3:ListenNotification"]),
     // Each key in the body is authorized separately.
-    spec(O::DeleteObjects, "POST", Bucket, "delete").needs_actions(&["s3:DeleteObject"]).max_body_len(MAX_DELETE_BODY_LEN)
+    spec(O::DeleteObjects, "POST", Bucket, "delete").needs_actions(&["s3:DeleteObject"]).with_max_body_len(MAX_DELETE_BODY_LEN)
         .condition_keys(K::IF_MATCH),
 
     spec(O::GetObject, "GET", Object, "").needs_actions(GET_OBJECT).version_actions(GET_VERSION)
@@ -278,23 +278,23 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
         .accepts_headers(&[P::CustomerKey]),
     spec(O::GetObjectAcl, "GET", Object, "acl").needs_actions(&["s3:GetObjectAcl"]).version_actions(&["s3:GetObjectVersionAcl"]),
     spec(O::PutObjectAcl, "PUT", Object, "acl").needs_actions(&["s3:PutObjectAcl"]).version_actions(&["s3:PutObjectVersionAcl"])
-        .max_body_len(64 << 10).accepts_headers(&[P::Acl])
+        .with_max_body_len(64 << 10).accepts_headers(&[P::Acl])
         .deferred_keys(K::ACL),
     spec(O::GetObjectRetention, "GET", Object, "retention").needs_actions(GET_RETENTION).version_actions(GET_RETENTION),
     spec(O::PutObjectRetention, "PUT", Object, "retention").needs_actions(PUT_RETENTION).version_actions(PUT_RETENTION)
-        .max_body_len(16 << 10)
+        .with_max_body_len(16 << 10)
         .deferred_keys(K::RETENTION),
     spec(O::GetObjectLegalHold, "GET", Object, "legal-hold").needs_actions(GET_HOLD).version_actions(GET_HOLD),
     spec(O::PutObjectLegalHold, "PUT", Object, "legal-hold").needs_actions(PUT_HOLD).version_actions(PUT_HOLD)
-        .max_body_len(16 << 10)
+        .with_max_body_len(16 << 10)
         .deferred_keys(K::LEGAL_HOLD),
     spec(O::GetObjectTagging, "GET", Object, "tagging").needs_actions(&["s3:GetObjectTagging"])
         .version_actions(&["s3:GetObjectVersionTagging"]),
     spec(O::UpdateObjectEncryption, "PUT", Object, "encryption").needs_actions(UPDATE_ENCRYPTION)
-        .version_actions(UPDATE_ENCRYPTION).max_body_len(16 << 10)
+        .version_actions(UPDATE_ENCRYPTION).with_max_body_len(16 << 10)
         .deferred_keys(K::ENCRYPTION),
     spec(O::PutObjectTagging, "PUT", Object, "tagging").needs_actions(&["s3:PutObjectTagging"])
-        .version_actions(&["s3:PutObjectVersionTagging"]).max_body_len(64 << 10)
+        .version_actions(&["s3:PutObjectVersionTagging"]).with_max_body_len(64 << 10)
         .deferred_keys(K::OBJECT_TAGS),
     spec(O::DeleteObjectTagging, "DELETE", Object, "tagging").needs_actions(&["s3:DeleteObjectTagging"])
         .version_actions(&["s3:DeleteObjectVersionTagging"]),
@@ -319,7 +319,7 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListObjectAnnotations, "GET", Object, "annotation").needs_actions(&["s3:ListObjectAnnotations"])
         .version_actions(&["s3:ListObjectVersionAnnotations"]),
     spec(O::PutObjectAnnotation, "PUT", Object, "annotation").requires_param("annotationName")
-        .needs_actions(&["s3:PutObjectAnnotation"]).version_actions(&["s3:PutObjectVersionAnnotation"]).max_body_len(MAX_ANNOTATION_LEN)
+        .needs_actions(&["s3:PutObjectAnnotation"]).version_actions(&["s3:PutObjectVersionAnnotation"]).with_max_body_len(MAX_ANNOTATION_LEN)
         .accepts_headers(&[P::ObjectETag]),
     spec(O::DeleteObjectAnnotation, "DELETE", Object, "annotation").requires_param("annotationName")
         .needs_actions(&["s3:DeleteObjectAnnotation"]).version_actions(&["s3:DeleteObjectVersionAnnotation"])
@@ -334,7 +334,7 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::UploadPart, "PUT", Object, "uploadId").requires_param("partNumber").needs_actions(PUT_OBJECT)
         .accepts_headers(&[P::OwnersAcl, P::Encryption])
         .condition_keys(K::CREATION).deferred_keys(K::ATTRIBUTES),
-    spec(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs_actions(PUT_OBJECT).max_body_len(MAX_DOCUMENT_LEN)
+    spec(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs_actions(PUT_OBJECT).with_max_body_len(MAX_DOCUMENT_LEN)
         .accepts_headers(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize])
         .condition_keys(K::CREATION.union(K::PRECONDITIONS)).deferred_keys(K::ATTRIBUTES),
     spec(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs_actions(&["s3:AbortMultipartUpload"]),
@@ -347,7 +347,7 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBucketInventoryConfigurations, "GET", Bucket, "inventory")
         .needs_actions(&["s3:GetInventoryConfiguration"]),
     spec(O::PutBucketInventoryConfiguration, "PUT", Bucket, "inventory").requires_param("id")
-        .needs_actions(&["s3:PutInventoryConfiguration"]).max_body_len(16 << 10),
+        .needs_actions(&["s3:PutInventoryConfiguration"]).with_max_body_len(16 << 10),
     spec(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires_param("id")
         .needs_actions(&["s3:PutInventoryConfiguration"]),
     spec(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(OperationSelector::Parameter("id"))
@@ -355,7 +355,7 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBucketMetricsConfigurations, "GET", Bucket, "metrics")
         .needs_actions(&["s3:GetMetricsConfiguration"]),
     spec(O::PutBucketMetricsConfiguration, "PUT", Bucket, "metrics").requires_param("id")
-        .needs_actions(&["s3:PutMetricsConfiguration"]).max_body_len(16 << 10),
+        .needs_actions(&["s3:PutMetricsConfiguration"]).with_max_body_len(16 << 10),
     spec(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires_param("id")
         .needs_actions(&["s3:PutMetricsConfiguration"]),
     spec(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(OperationSelector::Parameter("id"))
@@ -363,7 +363,7 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBucketAnalyticsConfigurations, "GET", Bucket, "analytics")
         .needs_actions(&["s3:GetAnalyticsConfiguration"]),
     spec(O::PutBucketAnalyticsConfiguration, "PUT", Bucket, "analytics").requires_param("id")
-        .needs_actions(&["s3:PutAnalyticsConfiguration"]).max_body_len(16 << 10),
+        .needs_actions(&["s3:PutAnalyticsConfiguration"]).with_max_body_len(16 << 10),
     spec(O::DeleteBucketAnalyticsConfiguration, "DELETE", Bucket, "analytics").requires_param("id")
         .needs_actions(&["s3:PutAnalyticsConfiguration"]),
 
@@ -374,9 +374,9 @@ pub static OPERATION_TABLE: &[OperationSpec] = &[
 
     // Configurations that no bucket can have yet.
     spec(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs_actions(&["s3:PutAccelerateConfiguration"])
-        .max_body_len(16 << 10),
+        .with_max_body_len(16 << 10),
     spec(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs_actions(&["s3:PutBucketRequestPayment"])
-        .max_body_len(16 << 10),
+        .with_max_body_len(16 << 10),
     spec(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering")
         .needs_actions(&["s3:PutIntelligentTieringConfiguration"]),
     spec(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs_actions(&["s3:GetAccelerateConfiguration"]),

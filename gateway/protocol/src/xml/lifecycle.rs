@@ -180,7 +180,7 @@ fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3E
         let text = reader.read_text_and_leave()?;
         let parsed = match name.as_str() {
             "Days" => Expiration::Days(parse_days(&text, &name)?),
-            "Date" => Expiration::Date(parse_midnight_ms(&text)?),
+            "Date" => Expiration::Date(parse_date_requiring_midnight_ms(&text)?),
             "ExpiredObjectDeleteMarker" if trim_xml_whitespace(&text) == "true" => Expiration::DeleteMarkers,
             "ExpiredObjectDeleteMarker" if trim_xml_whitespace(&text) == "false" => {
                 set_once(&mut keeps_markers, ())?;
@@ -223,7 +223,7 @@ fn read_transition(reader: &mut XmlReader<'_>, is_for_current: bool) -> Result<T
         // Unlike an expiration, a transition allows 0 days, which means the next midnight.
         let count = || if trim_xml_whitespace(&text) == "0" { Ok(0) } else { parse_days(&text, &name) };
         match (name.as_str(), is_for_current) {
-            ("Date", true) => set_once(&mut when, TransitionTime::Date(parse_midnight_ms(&text)?))?,
+            ("Date", true) => set_once(&mut when, TransitionTime::Date(parse_date_requiring_midnight_ms(&text)?))?,
             ("Days", true) | ("NoncurrentDays", false) => set_once(&mut when, TransitionTime::Days(count()?))?,
             ("NewerNoncurrentVersions", false) => set_once(&mut versions_to_keep, parse_days(&text, &name)?)?,
             ("StorageClass", _) => set_once(&mut class, trim_xml_whitespace(&text).to_owned())?,
@@ -257,7 +257,7 @@ fn parse_size(text: &str) -> Result<u64, S3Error> {
     trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())
 }
 
-fn parse_midnight_ms(text: &str) -> Result<u64, S3Error> {
+fn parse_date_requiring_midnight_ms(text: &str) -> Result<u64, S3Error> {
     use time::format_description::well_known::Rfc3339;
     let day = time::macros::format_description!("[year]-[month]-[day]");
     let text = trim_xml_whitespace(text);

@@ -32,7 +32,7 @@ pub use position::{invalid_element_error, malformed_because, too_many_elements_e
 pub use read::{MAX_DEPTH, XmlReader, check_depth, malformed_xml};
 pub use replication::{parse_replication_xml, replication_to_xml};
 pub use schema::{XmlContent, XmlOccurs, XmlSchema};
-pub use tagging::{CONTROL_NAMESPACE, parse_tagging_xml, read_resource_tags, tagging_to_xml, write_resource_tags};
+pub use tagging::{CONTROL_NAMESPACE, parse_tagging_xml, read_resource_tags, resource_tags_to_xml, tagging_to_xml};
 pub use time::{format_http_date, format_iso_8601, format_rfc_3339};
 pub use tree::XmlElement;
 pub use website::{parse_website_xml, website_to_xml};

@@ -161,7 +161,7 @@ fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRu
         priority: priority.transpose()?.unwrap_or(0),
         enabled: paused || rule.child_text("Status") == "Enabled",
         paused,
-        extras: read_extras(rule, destination_form)?,
+        extras: read_no_effect_elements(rule, destination_form)?,
         prefix,
         tags,
         delete_markers,
@@ -180,7 +180,10 @@ fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRu
 }
 
 /// Returns the elements that are switched off or request what Cairn always does, unless [`RuleSyntax`] describes them.
-fn read_extras(rule: &XmlElement, destination_form: DestinationSyntax) -> Result<Vec<(String, String)>, S3Error> {
+fn read_no_effect_elements(
+    rule: &XmlElement,
+    destination_form: DestinationSyntax,
+) -> Result<Vec<(String, String)>, S3Error> {
     let mut extras = Vec::new();
     for path in [ACCOUNT_ID, OWNER, TIME_STATUS, TIME_MINUTES, METRICS_STATUS, METRICS_MINUTES, KMS_STATUS] {
         let Some(element) = path.split('/').try_fold(rule, |parent, name| parent.child(name)) else { continue };

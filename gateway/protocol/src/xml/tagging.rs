@@ -72,7 +72,7 @@ pub fn tagging_to_xml(tags: &TagSet) -> XmlDocument {
 }
 
 /// Builds the ListTagsForResource response.
-pub fn write_resource_tags(tags: &TagSet) -> XmlDocument {
+pub fn resource_tags_to_xml(tags: &TagSet) -> XmlDocument {
     write_tag_list(XmlDocument::with_namespace("ListTagsForResourceResult", CONTROL_NAMESPACE), "Tags", tags)
 }
 

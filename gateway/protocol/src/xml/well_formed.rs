@@ -18,7 +18,7 @@ pub fn trim_xml_whitespace(text: &str) -> &str {
 /// Whether `text` is a valid XML name (production 5).
 pub(super) fn is_valid_name(text: &str) -> bool {
     text.starts_with(is_name_start_char)
-        && text.chars().all(|character| is_name_start_char(character) || is_name_char(character))
+        && text.chars().all(|character| is_name_start_char(character) || is_non_initial_name_char(character))
 }
 
 fn is_name_start_char(character: char) -> bool {
@@ -29,7 +29,7 @@ fn is_name_start_char(character: char) -> bool {
         | '\u{10000}'..='\u{effff}')
 }
 
-fn is_name_char(character: char) -> bool {
+fn is_non_initial_name_char(character: char) -> bool {
     matches!(character, '-' | '.' | '0'..='9' | '\u{b7}' | '\u{300}'..='\u{36f}' | '\u{203f}'..='\u{2040}')
 }
 

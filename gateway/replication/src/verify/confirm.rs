@@ -26,7 +26,7 @@ const REPLICATE_BACK_DELAY_MS: u64 = 1_500;
 
 /// Returns the findings whose versions have not changed at the source since they were listed, with their final remedies.
 /// `queued` holds the versions that were queued before the target was listed.
-pub(super) async fn confirm_findings<'a>(
+pub(super) async fn wait_and_keep_lasting_findings<'a>(
     pair: &ComparisonPair<'_>,
     mut findings: Vec<ReplicaFinding<'a>>,
     queued: &QueuedVersions<'_>,
@@ -42,13 +42,14 @@ pub(super) async fn confirm_findings<'a>(
     }
     let mut lasting = Vec::new();
     for batch in findings.chunks_mut(CONCURRENT_LOOKUPS) {
-        let checks: Vec<_> = batch.iter_mut().map(|finding| recheck_finding(pair, finding, queued)).collect();
+        let checks: Vec<_> =
+            batch.iter_mut().map(|finding| confirm_finding_and_set_remedy(pair, finding, queued)).collect();
         lasting.extend(try_join_all(checks).await?);
     }
     Ok(findings.into_iter().zip(lasting).filter_map(|(finding, is_lasting)| is_lasting.then_some(finding)).collect())
 }
 
-async fn recheck_finding(
+async fn confirm_finding_and_set_remedy(
     pair: &ComparisonPair<'_>,
     finding: &mut ReplicaFinding<'_>,
     queued: &QueuedVersions<'_>,
@@ -70,7 +71,7 @@ async fn recheck_finding(
     }
     let mut obstacle = find_send_obstacle(&pair.rules, key, finding.original);
     if let Some(original) = finding.original {
-        match Box::pin(is_version_unchanged(pair, key, original)).await {
+        match Box::pin(fetch_is_version_unchanged(pair, key, original)).await {
             Ok(true) => {}
             Err(error) if error.code == Code::AccessDenied => {
                 obstacle = Some("a policy denies the bucket's owner reading it");
@@ -85,7 +86,11 @@ async fn recheck_finding(
 }
 
 /// Reads a version again, with the authorization that sending it would need.
-async fn is_version_unchanged(pair: &ComparisonPair<'_>, key: &str, original: &VersionRecord) -> Result<bool, S3Error> {
+async fn fetch_is_version_unchanged(
+    pair: &ComparisonPair<'_>,
+    key: &str,
+    original: &VersionRecord,
+) -> Result<bool, S3Error> {
     let version = RequestedVersion::Id(original.version.to_string());
     let which = VersionSelector::Id(original.version);
     let access = owner::authorize_replication_read(&pair.context.gateway, &pair.bucket, key, version).await?;

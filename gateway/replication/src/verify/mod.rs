@@ -79,10 +79,10 @@ impl ReplicaVerifier {
         let _permit = self.page_permits.acquire().await.map_err(|_| Code::ServiceUnavailable)?;
         let resumed = step.cursor.as_deref().map(ComparisonCursor::decode).transpose()?;
         let destination = ReplicationDestination { target: step.target, bucket: step.destination };
-        let pair = Box::pin(ComparisonPair::open(&self.context, bucket, destination)).await?;
+        let pair = Box::pin(ComparisonPair::authorize_and_probe_target(&self.context, bucket, destination)).await?;
         let mut cursor = match resumed {
             Some(cursor) => cursor,
-            None => Box::pin(initial_cursor(&pair)).await?,
+            None => Box::pin(load_initial_cursor(&pair)).await?,
         };
         if cursor.subject != pair.fingerprint() {
             let problem = "The rules changed, or a bucket was replaced, during the comparison. Start it again.";
@@ -99,14 +99,15 @@ impl ReplicaVerifier {
             Some(target_site) => {
                 let sides =
                     ordered::OrderedComparison { rules: &pair.rules, site: pair.site, target_site, now_ms: now_ms() };
-                sides.compare_pages(&source, &target, &mut cursor, &mut page)?
+                sides.compare_pages_and_advance(&source, &target, &mut cursor, &mut page)?
             }
             None => {
-                Box::pin(unordered::compare_current_objects(&pair, &source, &target, &mut cursor, &mut page)).await?
+                Box::pin(unordered::compare_current_and_advance(&pair, &source, &target, &mut cursor, &mut page))
+                    .await?
             }
         };
         let suspected_count = findings.len();
-        let findings = Box::pin(confirm::confirm_findings(&pair, findings, &queued)).await?;
+        let findings = Box::pin(confirm::wait_and_keep_lasting_findings(&pair, findings, &queued)).await?;
         page.in_flight = (suspected_count - findings.len()) as u64;
         // The status shows a queued version until it is sent, so it is not recorded.
         let lasting_count = findings.iter().filter(|finding| finding.remedy != DivergenceRemedy::Wait).count();
@@ -153,7 +154,7 @@ impl DestinationComparer for ReplicaVerifier {
         audit: &ReplicationAudit,
         max_age: Duration,
     ) -> BoxFuture<'_, DestinationState> {
-        Box::pin(self.content_probes.probe_target_state(group, bucket.to_owned(), audit.clone(), max_age))
+        Box::pin(self.content_probes.probe_or_reuse_target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn probe_approval(
@@ -163,7 +164,7 @@ impl DestinationComparer for ReplicaVerifier {
         audit: &ReplicationAudit,
         max_age: Duration,
     ) -> BoxFuture<'_, DestinationState> {
-        Box::pin(self.approval_probes.probe_target_state(group, bucket.to_owned(), audit.clone(), max_age))
+        Box::pin(self.approval_probes.probe_or_reuse_target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn access_key(&self, target: &str) -> Option<String> {
@@ -173,7 +174,7 @@ impl DestinationComparer for ReplicaVerifier {
 }
 
 /// Returns the cursor for the first page.
-async fn initial_cursor(pair: &ComparisonPair<'_>) -> Result<ComparisonCursor, S3Error> {
+async fn load_initial_cursor(pair: &ComparisonPair<'_>) -> Result<ComparisonCursor, S3Error> {
     let client = &pair.context.client;
     let queue = (pair.bucket.id, &pair.rules.destination);
     let audits = client.read(pair.group, queries::Audits {}).await?;
@@ -183,7 +184,7 @@ async fn initial_cursor(pair: &ComparisonPair<'_>) -> Result<ComparisonCursor, S
         skips: audits.iter().find(|row| (row.bucket, &row.destination) == queue).map_or(0, |row| row.skips),
         is_scanning: backlogs.iter().any(|row| (row.bucket, &row.destination) == queue && row.scanning),
         // Cairn accepts replicas only into a versioned bucket.
-        is_versioned: pair.target_site.is_some() || pair.is_target_versioned().await,
+        is_versioned: pair.target_site.is_some() || pair.fetch_is_target_versioned().await,
         ..ComparisonCursor::default()
     })
 }

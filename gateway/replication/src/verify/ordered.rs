@@ -22,7 +22,7 @@ pub(super) struct OrderedComparison<'a> {
 impl OrderedComparison<'_> {
     /// Compares the keys that both pages hold in full, and moves `cursor` past them. If one key fills a page, compares
     /// its versions down to the stamp that both pages have reached.
-    pub(super) fn compare_pages<'a>(
+    pub(super) fn compare_pages_and_advance<'a>(
         &self,
         source: &'a ListingPage<SourceEntry>,
         target: &'a ListingPage<TargetEntry>,

@@ -72,7 +72,7 @@ fn compare_in_pages(source: &VersionList, target: &VersionList, limit: usize) ->
             list_page(source, &cursor.source.key, cursor.source.version.map(|id| id.log_index), limit, record);
         let after = cursor.target.version.as_ref().map(|id| id.parse().unwrap());
         let at_target = list_page(target, &cursor.target.key, after, limit, replica);
-        let findings = comparison.compare_pages(&at_source, &at_target, &mut cursor, &mut page).unwrap();
+        let findings = comparison.compare_pages_and_advance(&at_source, &at_target, &mut cursor, &mut page).unwrap();
         lines.extend(
             findings.iter().map(|it| format!("{} {} {:?}", it.kind, it.key, it.original.map(|own| own.modified_ms))),
         );

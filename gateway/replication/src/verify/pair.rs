@@ -24,7 +24,7 @@ use md5::{Digest, Md5};
 
 use super::cursor::{ComparisonCursor, ListingPosition, SourceEntry, TargetEntry};
 use super::rules::DestinationRules;
-use crate::approval::{is_destination_approved, is_destination_owned_by};
+use crate::approval::{fetch_is_destination_approved, probe_destination_owned_by};
 use crate::route::SenderContext;
 
 /// Maximum length of a target's error in a message, in characters.
@@ -47,7 +47,7 @@ pub(super) struct ComparisonPair<'a> {
 }
 
 impl<'a> ComparisonPair<'a> {
-    pub(super) async fn open(
+    pub(super) async fn authorize_and_probe_target(
         context: &'a SenderContext,
         entry: &DirectoryEntry,
         destination: ReplicationDestination,
@@ -77,8 +77,8 @@ impl<'a> ComparisonPair<'a> {
         let to_s3_error = |error| target_error(&destination, "s3:ListBucket", &error);
         // Unlike a HEAD, a listing returns the cause of an error, and the region to sign for.
         store.send_with_retries(&first_key_request(&rules), b"").await.map_err(to_s3_error)?;
-        if !is_destination_approved(context, group, &bucket, &destination).await?
-            && !is_destination_owned_by(store, &destination, bucket.owner).await.map_err(to_s3_error)?
+        if !fetch_is_destination_approved(context, group, &bucket, &destination).await?
+            && !probe_destination_owned_by(store, &destination, bucket.owner).await.map_err(to_s3_error)?
         {
             let remedy = unapproved_remedy_text(name, &destination, context.client.level());
             return Err(invalid(format!("The destination is not approved. {remedy}")));
@@ -212,7 +212,7 @@ impl<'a> ComparisonPair<'a> {
     }
 
     /// Whether the destination confirms that its versioning is enabled.
-    pub(super) async fn is_target_versioned(&self) -> bool {
+    pub(super) async fn fetch_is_target_versioned(&self) -> bool {
         let document = self.get_target_subresource("", "versioning").await.unwrap_or_default();
         let mut status = String::new();
         let parse_result = for_each_xml_child(&document, "VersioningConfiguration", |name, reader| match name {

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pair::{first_key_request, sanitize_error, site_request};
 use super::rules::DestinationRules;
-use crate::approval::{is_destination_approved, is_destination_owned_by};
+use crate::approval::{fetch_is_destination_approved, probe_destination_owned_by};
 use crate::route::SenderContext;
 
 /// How long after its start a status waits for a probe, and how long the probe may take.
@@ -81,7 +81,7 @@ impl TargetProbes {
     }
 
     /// Returns the result of a probe that began at most `max_age` ago, or the previous result if that probe is slow.
-    pub(super) async fn probe_target_state(
+    pub(super) async fn probe_or_reuse_target_state(
         &self,
         group: GroupId,
         bucket: String,
@@ -123,9 +123,9 @@ impl TargetProbes {
             let store = &link.store;
             let outcome = match kind {
                 ProbeKind::Contents => {
-                    run_with_permit(
+                    run_with_permit_and_timeout(
                         &permits,
-                        Box::pin(probe_destination_contents(&context, store, group, &audit, was_emptied)),
+                        Box::pin(probe_data_loss_and_record_site(&context, store, group, &audit, was_emptied)),
                     )
                     .await
                 }
@@ -144,7 +144,7 @@ impl TargetProbes {
 }
 
 /// Runs `requests` with one of a target's `permits`, for at most [`PROBE_TIMEOUT`].
-async fn run_with_permit<T>(permits: &Semaphore, requests: impl Future<Output = Result<T>>) -> Result<T> {
+async fn run_with_permit_and_timeout<T>(permits: &Semaphore, requests: impl Future<Output = Result<T>>) -> Result<T> {
     let _permit = permits.acquire().await;
     timeout(PROBE_TIMEOUT, requests).await.ok().context("no response")?
 }
@@ -158,12 +158,13 @@ async fn probe_destination_approval(
 ) -> Result<DestinationState> {
     let stored_bucket = context.client.read(group, queries::Bucket { bucket: audit.bucket }).await?;
     let (bucket, _) = stored_bucket.context("the source bucket was deleted")?;
-    let may_send = is_destination_approved(context, group, &bucket, &audit.destination).await?
-        || run_with_permit(permits, is_destination_owned_by(store, &audit.destination, bucket.owner)).await?;
+    let may_send = fetch_is_destination_approved(context, group, &bucket, &audit.destination).await?
+        || run_with_permit_and_timeout(permits, probe_destination_owned_by(store, &audit.destination, bucket.owner))
+            .await?;
     Ok(if may_send { DestinationState::Plausible } else { DestinationState::Unapproved })
 }
 
-async fn probe_destination_contents(
+async fn probe_data_loss_and_record_site(
     context: &SenderContext,
     store: &RemoteStore,
     group: GroupId,
@@ -175,14 +176,14 @@ async fn probe_destination_contents(
     let target_bucket = &audit.destination;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
     let rules = DestinationRules::from_settings(&settings, target_bucket.clone()).context("the rules have changed")?;
-    let is_empty = match send_if_allowed(store, &first_key_request(&rules)).await? {
+    let is_empty = match send_or_none_if_denied(store, &first_key_request(&rules)).await? {
         Some(listing) => !String::from_utf8_lossy(&read_short_body(listing).await?).contains("<Contents>"),
         None => false,
     };
     if client.level() < ClusterLevel::V5 {
         return Ok(DestinationState::Plausible);
     }
-    let site = send_if_allowed(store, &site_request(target_bucket))
+    let site = send_or_none_if_denied(store, &site_request(target_bucket))
         .await?
         .and_then(|response| lineage::parse_site_id(response.headers()));
     if let Some(site) = site.filter(|site| audit.target_site != Some(*site)) {
@@ -204,7 +205,7 @@ async fn probe_destination_contents(
             key: &key,
             ..RemoteRequest::default()
         };
-        let is_lost = match send_if_allowed(store, &request).await {
+        let is_lost = match send_or_none_if_denied(store, &request).await {
             Err(error) if error_status(&error) == Some(StatusCode::NOT_FOUND) => true,
             response => response?.is_none() && is_empty,
         };
@@ -217,7 +218,7 @@ async fn probe_destination_contents(
 }
 
 /// Sends a request without retries. Returns `None` if the target does not allow it, as with keys that may only write.
-async fn send_if_allowed(store: &RemoteStore, request: &RemoteRequest<'_>) -> Result<Option<Response>> {
+async fn send_or_none_if_denied(store: &RemoteStore, request: &RemoteRequest<'_>) -> Result<Option<Response>> {
     let mut response = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
     if response.as_ref().err().and_then(s3_error_code) == Some("AuthorizationHeaderMalformed") {
         response = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;

@@ -34,7 +34,7 @@ const NO_HEADERS_NOTE: &str =
     "Locks and encryption were not compared, because the target's keys are denied s3:GetObject.";
 
 /// Compares the keys that both pages have reached, and moves `cursor` past them.
-pub(super) async fn compare_current_objects<'a>(
+pub(super) async fn compare_current_and_advance<'a>(
     pair: &ComparisonPair<'_>,
     source: &'a ListingPage<SourceEntry>,
     target: &'a ListingPage<TargetEntry>,
@@ -99,7 +99,7 @@ impl ObjectComparer<'_> {
         let is_equal = |original: &VersionRecord| original.size == copy.size && original.etag.to_string() == copy.etag;
         let is_outdated = !is_equal(original) && older.iter().any(|(_, older)| is_equal(older));
         if original.is_delete_marker()
-            || !is_equal(original) && (is_outdated || !self.may_be_copy(key, original, copy).await?)
+            || !is_equal(original) && (is_outdated || !self.probe_is_copy_despite_etag(key, original, copy).await?)
         {
             // A store that lists whole seconds may have been written at any time within that second.
             let written_ms = copy.modified_ms + if copy.modified_ms.is_multiple_of(1000) { 999 } else { 0 };
@@ -119,7 +119,7 @@ impl ObjectComparer<'_> {
             }));
         }
         let changed = |change, detail| Ok(Some(ReplicaFinding::stale_at_target(key, original, change, detail)));
-        let lock = VersionLock::decode(original.attributes.label(VersionLabel::Lock));
+        let lock = VersionLock::decode_or_lock_forever(original.attributes.label(VersionLabel::Lock));
         let is_encrypted = is_encrypted(original);
         let retention = LineageSummary::from_source_version(original, self.pair.site, true, now_ms()).retention;
         if (is_encrypted || lock.legal_hold.is_some() || retention.is_some())
@@ -131,7 +131,7 @@ impl ObjectComparer<'_> {
             } else if lock.legal_hold.is_some_and(|hold| hold != copy_lock.legal_hold.unwrap_or(false)) {
                 return changed(ReplicationChange::Metadata, "the copy has a different legal hold");
             } else if retention
-                .is_some_and(|required| required.stricter_retention_for_copy(copy_lock.retention).is_some())
+                .is_some_and(|required| required.strictest_if_copy_is_weaker(copy_lock.retention).is_some())
             {
                 return changed(ReplicationChange::Metadata, "the copy has a weaker retention");
             }
@@ -144,7 +144,12 @@ impl ObjectComparer<'_> {
     }
 
     /// Whether `copy` passes for a copy of `original` although its ETag differs.
-    async fn may_be_copy(&self, key: &str, original: &VersionRecord, copy: &RemoteVersion) -> Result<bool, S3Error> {
+    async fn probe_is_copy_despite_etag(
+        &self,
+        key: &str,
+        original: &VersionRecord,
+        copy: &RemoteVersion,
+    ) -> Result<bool, S3Error> {
         let without_etag = RemoteVersion {
             size: original.size,
             modified: (original.modified_ms / 1000).cast_signed(),

@@ -90,7 +90,7 @@ fn admit_bucket_api_request(
         return Err(Code::AccessDenied.into());
     }
     authenticate::charge_rate_limit(&incoming.exchange.server, &auth.caller, &auth.access_key, &incoming.head)?;
-    check_signature_kind(&auth)?;
+    require_sigv4_header_signature(&auth)?;
     let Authentication { caller, signature, payload, .. } = auth;
     Ok(GatewayRequest {
         bucket,
@@ -116,7 +116,7 @@ impl FromRequest<()> for AuthorizedAdmin {
         if !auth.caller.is_root() && !auth.caller.is_anonymous() {
             authenticate::charge_rate_limit(&server, &auth.caller, &auth.access_key, &incoming.head)?;
         }
-        let signature_check = check_signature_kind(&auth);
+        let signature_check = require_sigv4_header_signature(&auth);
         let Authentication { caller, signer, signature, payload, .. } = auth;
         let request = incoming.into_request(caller.with_credentials(signer));
         let request = GatewayRequest { document_len: api::MAX_BODY_LEN, signature, payload, ..request };
@@ -129,7 +129,7 @@ impl FromRequest<()> for AuthorizedAdmin {
 
 /// Rejects presigned URLs, because they get passed on, and their creator took the path for an object key. Rejects
 /// Signature Version 2, because it does not sign the host.
-fn check_signature_kind(auth: &Authentication) -> Result<(), S3Error> {
+fn require_sigv4_header_signature(auth: &Authentication) -> Result<(), S3Error> {
     if auth.signature_place == SignatureLocation::Query || auth.is_sigv2 {
         let message =
             "This API requires Signature Version 4 in the Authorization header. It accepts no presigned URLs.";

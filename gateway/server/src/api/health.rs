@@ -59,7 +59,8 @@ async fn handle_liveness() -> TextResponse {
 }
 
 async fn handle_readiness(exchange: Exchange) -> TextResponse {
-    match exchange.server.readiness.check_ready_cached().await && !exchange.server.gateway.lacks_master_key() {
+    match exchange.server.readiness.check_ready_cached().await && !exchange.server.gateway.lacks_all_user_master_keys()
+    {
         true => text_response(StatusCode::OK, "ready\n"),
         false => text_response(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     }

@@ -92,7 +92,7 @@ pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }:
         assumed_body_hash: Some(sign::payload_hash(body)),
         ..SignatureRules::for_s3("us-east-1")
     };
-    let signer = check_claimed_signer(gateway, &head, &rules_for_body(b""), &exchange.trail()).await?;
+    let signer = resolve_unverified_signer(gateway, &head, &rules_for_body(b""), &exchange.trail()).await?;
     let has_body = !body.is_end_stream();
     let unverified = IncomingRequest { exchange: exchange.clone(), head: head.clone(), target: target.clone(), body };
     let document_len = if signer.is_some() { MAX_FORM_LEN } else { MAX_UNSIGNED_FORM_LEN };
@@ -149,7 +149,7 @@ fn merge_query_and_form(raw_query: &str, query: &RequestParams, form: &str) -> S
 /// Checks that the signature has the right form, is recent and names an existing access key, and returns the signer.
 /// The signature itself is not verified yet. Returns `None` for an unsigned request if an identity provider is
 /// configured, because some calls then need no signature.
-async fn check_claimed_signer(
+async fn resolve_unverified_signer(
     gateway: &Gateway,
     head: &request::Parts,
     rules: &SignatureRules,
@@ -162,7 +162,7 @@ async fn check_claimed_signer(
         headers: &head.headers,
         bucket_of_host: "",
     };
-    match auth::parse_authentication(&parts, rules, now_ms())? {
+    match auth::parse_and_precheck_auth(&parts, rules, now_ms())? {
         ParsedAuth::Signed(claim) if claim.signature_location() == SignatureLocation::Header => {
             let signer = authenticate::claimed_signer(&claim, &head.headers, &RequestParams::default())?;
             resolve_and_record_signer(&signer, gateway, trail).await?;

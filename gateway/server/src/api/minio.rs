@@ -54,7 +54,8 @@ static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
     for version in ["v3", "v4"] {
         routes = routes.route(GET, &format!("admin/{version}/trace"), handle_trace);
         for call in MinioCall::all() {
-            let handler = move |exchange, Extension(keys), request| run_call(call, exchange, keys, request);
+            let handler =
+                move |exchange, Extension(keys), request| authorize_and_run_call(call, exchange, keys, request);
             routes = routes.route(&[call.method()], &format!("admin/{version}/{}", call.name()), handler);
         }
     }
@@ -116,7 +117,7 @@ async fn handle_trace(exchange: Exchange, gateway: Gateway, request: GatewayRequ
 }
 
 /// Authorizes and runs a call of the table.
-async fn run_call(
+async fn authorize_and_run_call(
     call: MinioCall,
     exchange: Exchange,
     SigningKeys { access_key, secret_key }: SigningKeys,
@@ -131,7 +132,7 @@ async fn run_call(
         MinioPayload::Plain => document.to_vec(),
         MinioPayload::Encrypted => {
             let secret_key = secret_key.clone();
-            let decrypted = with_derivation_permit(reach, DECRYPT_PERMIT_TIMEOUT, move || {
+            let decrypted = run_blocking_key_derivation(reach, DECRYPT_PERMIT_TIMEOUT, move || {
                 minio_encryption::decrypt_payload(&secret_key, &document)
             })
             .await?;
@@ -148,7 +149,9 @@ async fn run_call(
             let encrypt = move || minio_encryption::encrypt_payload(&secret_key, text.as_bytes());
             (
                 StatusCode::OK,
-                with_derivation_permit(reach, ENCRYPT_PERMIT_TIMEOUT, encrypt).await?.ok_or(Code::InternalError)?,
+                run_blocking_key_derivation(reach, ENCRYPT_PERMIT_TIMEOUT, encrypt)
+                    .await?
+                    .ok_or(Code::InternalError)?,
             )
         }
     };
@@ -161,7 +164,7 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
 
 /// Runs `derive`, which derives an encryption key, on a blocking thread. Fails with `SlowDown` if no permit is free
 /// within `max_wait`.
-async fn with_derivation_permit<T: Send + 'static>(
+async fn run_blocking_key_derivation<T: Send + 'static>(
     reach: AdminReach,
     max_wait: Duration,
     derive: impl FnOnce() -> T + Send + 'static,

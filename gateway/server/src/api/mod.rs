@@ -140,7 +140,7 @@ async fn dispatch_to_api(request: Request) -> HandlerResult {
         SelectedApi::S3 => match console::redirect_from_root(&incoming, &host) {
             Some(redirect) => Ok(redirect),
             None => s3::handle(incoming).await.map_err(|error| {
-                if is_virtual_host { s3::compatibility::add_domain_advice(error, &host) } else { error }
+                if is_virtual_host { s3::compatibility::add_domain_advice_if_no_bucket(error, &host) } else { error }
             }),
         },
         SelectedApi::Website => website::handle(incoming)?.await,
@@ -149,7 +149,7 @@ async fn dispatch_to_api(request: Request) -> HandlerResult {
         SelectedApi::Admin => admin::handle(incoming).await,
         SelectedApi::MinioAdmin => Box::pin(minio::handle(incoming)).await,
         SelectedApi::Iam => Box::pin(iam::handle(incoming)).await,
-        SelectedApi::NotOnConsolePort => console::refuse_other_apis(&incoming),
+        SelectedApi::NotOnConsolePort => console::redirect_to_console_or_refuse(&incoming),
     }
 }
 

@@ -51,7 +51,7 @@ async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequ
     let operation = if head.method == Method::HEAD { Operation::HeadObject } else { Operation::GetObject };
     exchange.set_operation_name(operation.as_str());
     authenticate::charge_rate_limit(&exchange.server, &CallerIdentity::anonymous(), "", &head)?;
-    let bucket = gate::load_bucket_for_browser(&exchange.server.gateway, &target.bucket).await?;
+    let bucket = gate::get_or_load_bucket_rate_limited(&exchange.server.gateway, &target.bucket).await?;
     exchange.lock_facts().bucket.clone_from(&target.bucket);
     exchange.lock_facts().cross_origin =
         CrossOriginRequest::from_request(&head, &target).map(|it| Box::new(it.without_default()));

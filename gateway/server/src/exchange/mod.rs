@@ -106,7 +106,7 @@ impl Exchange {
         let (context, trail) = match server.gateway.tracer().is_active() {
             true => (
                 TaskRequestContext::with_tracing(id, started),
-                audit.begin_traced_trail(id.as_str(), peer, headers, proxies),
+                audit.begin_trail_even_without_log(id.as_str(), peer, headers, proxies),
             ),
             false => (TaskRequestContext::new(id), audit.begin_trail(id.as_str(), peer, headers, proxies)),
         };

@@ -5,7 +5,7 @@ use cairn_gateway_protocol::error::Code;
 use super::{ExchangeFacts, ExchangeState};
 
 /// `is_aborted` tells that the server failed to produce the whole body.
-pub(crate) fn record_for_health(exchange: &ExchangeState, facts: &ExchangeFacts, is_aborted: bool) {
+pub(crate) fn record_outcome_in_server_health(exchange: &ExchangeState, facts: &ExchangeFacts, is_aborted: bool) {
     let Some(kind) = facts.kind else { return };
     let errors = exchange.server.gateway.server_errors();
     let context = &exchange.context;

@@ -56,7 +56,7 @@ fn failure_reason(facts: &ExchangeFacts, request: &TracedRequest, last_failure: 
         return None;
     }
     let error = facts.error.clone().or_else(|| facts.trail.page_error());
-    let message = error.as_ref().map(|error| facts.trail.mask_secrets(&safe_message(facts, error)));
+    let message = error.as_ref().map(|error| facts.trail.mask_secrets(&redacted_error_message(facts, error)));
     let message = message.map(|message| message.chars().take(MAX_MESSAGE_LEN).collect::<String>());
     // A failed call explains only a server error or a cut response. Other requests have got past it.
     let is_server_error = error.is_some_and(|error| error.code.status().is_server_error());
@@ -70,7 +70,7 @@ fn failure_reason(facts: &ExchangeFacts, request: &TracedRequest, last_failure: 
 }
 
 /// Returns an error's message, without anything that may quote the body, or the credentials among STS's parameters.
-fn safe_message(facts: &ExchangeFacts, error: &S3Error) -> String {
+fn redacted_error_message(facts: &ExchangeFacts, error: &S3Error) -> String {
     let may_quote = facts.received_bytes > 0 || matches!(facts.error_format, ErrorFormat::Query(_));
     let is_about_server = error.code.status().is_server_error() && error.code != Code::NotImplemented;
     match error.code {

@@ -17,7 +17,7 @@ impl ValidateRequest<Body> for HeadLimits {
     type ResponseBody = Body;
 
     fn validate(&mut self, request: &mut Request) -> Result<(), Response> {
-        check_request_head(request).map_err(IntoResponse::into_response)
+        check_tls_and_head_limits(request).map_err(IntoResponse::into_response)
     }
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn plain_http_error() -> S3Error {
     S3Error::with_message(Code::BadRequest, "The request was sent over HTTP, but this port accepts only HTTPS.")
 }
 
-fn check_request_head(request: &Request) -> Result<(), S3Error> {
+fn check_tls_and_head_limits(request: &Request) -> Result<(), S3Error> {
     let exchange = request.extensions().get::<Exchange>().ok_or(Code::InternalError)?;
     if exchange.service_level == ServiceLevel::NotSecure {
         return Err(plain_http_error());

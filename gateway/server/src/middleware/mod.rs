@@ -90,7 +90,12 @@ impl GatewayService {
     }
 
     /// Builds a complete S3 error response to replace the one that hyper generates for a request it cannot parse.
-    pub(crate) fn parse_error_response(&self, status: StatusCode, peer: RemotePeer, header_case: HeaderCase) -> Bytes {
+    pub(crate) fn record_and_render_parse_error(
+        &self,
+        status: StatusCode,
+        peer: RemotePeer,
+        header_case: HeaderCase,
+    ) -> Bytes {
         let error = match status {
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_limits::head_too_large_error(&self.state.hooks.limits),
             StatusCode::URI_TOO_LONG => Code::InvalidURI.into(),

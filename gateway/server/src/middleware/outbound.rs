@@ -202,7 +202,7 @@ impl Drop for OutboundBody {
         // The duration of a trace or an event listener is its client's choice, not a latency.
         let latency = (!self.is_endless).then_some(elapsed);
         record_request_metrics(operation, status, latency);
-        outcome::record_for_health(exchange, &facts, self.failure.is_some());
+        outcome::record_outcome_in_server_health(exchange, &facts, self.failure.is_some());
         RECEIVED_BYTES.increment(received);
         SENT_BYTES.increment(sent);
         if let Some(latency) = latency {

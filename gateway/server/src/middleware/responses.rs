@@ -42,7 +42,7 @@ pub(super) fn add_cors_headers<S: InnerService>(
 }
 
 /// Renders the error that a response carries, or reserves the memory of its body.
-pub(super) fn render_and_reserve<S: InnerService>(
+pub(super) fn reserve_memory_and_finalize_reply<S: InnerService>(
     exchange: Exchange,
     request: Request,
     inner: &mut S,
@@ -66,7 +66,12 @@ fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) 
     let mut response = result.unwrap_or_else(|error| {
         let error = {
             let facts = exchange.lock_facts();
-            compatibility::add_acl_advice(&exchange.server.gateway, error, facts.operation, &facts.bucket)
+            compatibility::advise_and_warn_if_acl_refused(
+                &exchange.server.gateway,
+                error,
+                facts.operation,
+                &facts.bucket,
+            )
         };
         exchange.record_and_render_error(error)
     });
@@ -83,7 +88,7 @@ fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) 
     if exchange.lock_facts().is_region_discovery {
         compatibility::add_region_header(&exchange.server.signature_rules, response.headers_mut());
     }
-    retry::add_delay_headers(&mut response);
+    retry::add_retry_after_if_retryable(&mut response);
     if is_head {
         *response.body_mut() = Body::empty();
     }

@@ -44,7 +44,7 @@ pub(super) fn build_stack(state: &ServerState) -> RouteService {
         .layer(SetResponseHeaderLayer::overriding(HOST_ID, HeaderValue::from_str(&state.host_id).ok()))
         .layer(around_layer(inbound::pace_and_drain))
         .layer(around_layer(responses::add_cors_headers))
-        .layer(around_layer(responses::render_and_reserve))
+        .layer(around_layer(responses::reserve_memory_and_finalize_reply))
         .map_response(|response: Response<_>| response.map(Body::new))
         .layer(CatchPanicLayer::custom(responses::log_panic_and_respond))
         .layer(ValidateRequestHeaderLayer::custom(head_limits::HeadLimits))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::slots::{ConnectionSlot, MIN_IDLE_TIME, wait_for_eviction};
+use super::slots::{ConnectionSlot, MIN_IDLE_TIME, offer_slot_until_evicted};
 use super::stream::{ConnectionPhase, ConnectionState};
 use crate::pace::{SHUTDOWN_STALL_TIMEOUT, ShutdownToken};
 
@@ -83,6 +83,6 @@ impl ConnectionLifetime<'_> {
     async fn wait_for_idle_expiry(&self, limit: Duration) {
         let since = Instant::now();
         sleep(MIN_IDLE_TIME.min(limit)).await;
-        let _ = timeout_at(since + limit, wait_for_eviction(self.slot, since)).await;
+        let _ = timeout_at(since + limit, offer_slot_until_evicted(self.slot, since)).await;
     }
 }

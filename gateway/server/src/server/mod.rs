@@ -128,10 +128,14 @@ pub fn serve_during_startup(
         slots: ConnectionSlots::new(limits.connections, limits.connections_per_address),
         shutdown_token: startup.shutdown_token(),
     };
-    (startup, Box::pin(accept_connections(ports, context, shutdown)))
+    (startup, Box::pin(serve_connections_until_shutdown(ports, context, shutdown)))
 }
 
-async fn accept_connections(ports: ServerPorts, context: ConnectionContext, mut shutdown: BoxFuture<'_, ()>) {
+async fn serve_connections_until_shutdown(
+    ports: ServerPorts,
+    context: ConnectionContext,
+    mut shutdown: BoxFuture<'_, ()>,
+) {
     let limits = context.limits;
     let ServerPorts { s3: listener, console } = ports;
     for listener in console.iter().chain([&listener]) {
@@ -216,7 +220,7 @@ async fn serve_connection(
         slot,
         shutdown_token: context.shutdown_token.clone(),
     };
-    let tls = context.handler.startup.tls_for_connection().await;
+    let tls = context.handler.startup.wait_for_tls_config().await;
     let Some(opened) = Box::pin(negotiate_tls(stream, peer, tls.as_deref(), &context, &lifetime)).await else { return };
     let lacks_tls = tls.is_some() && !opened.is_tls;
     let level = if lacks_tls { ServiceLevel::NotSecure } else { level };
@@ -236,7 +240,7 @@ async fn serve_connection(
     }
     let render_error = {
         let handler = handler.clone();
-        Box::new(move |status| handler.parse_error_response(status, peer_info, header_case))
+        Box::new(move |status| handler.record_and_render_parse_error(status, peer_info, header_case))
     };
     let handle = move |request| {
         handle_request(&handler, request, certificate.clone(), level).map(move |mut handled| {

@@ -120,7 +120,7 @@ impl ConnectionSlots {
 
 /// Offers the slot of an idle connection until this future is dropped, and returns when another connection needs it.
 /// The caller must then drop its socket and its slot without waiting. Never returns without a slot.
-pub(super) async fn wait_for_eviction(slot: Option<&ConnectionSlot>, idle_since: Instant) {
+pub(super) async fn offer_slot_until_evicted(slot: Option<&ConnectionSlot>, idle_since: Instant) {
     let Some(slot) = slot else { return std::future::pending().await };
     let (sender, receiver) = oneshot::channel();
     let _registration = {
@@ -192,7 +192,9 @@ mod tests {
         let address = |host: u8| IpAddr::from([10, 0, 0, host]);
         let idle = [(1, 2), (1, 1), (2, 3), (2, 4)].map(|(host, second)| {
             let slot = slots.try_acquire(address(host));
-            tokio::spawn(async move { wait_for_eviction(slot.as_ref(), start + Duration::from_secs(second)).await })
+            tokio::spawn(
+                async move { offer_slot_until_evicted(slot.as_ref(), start + Duration::from_secs(second)).await },
+            )
         });
         tokio::task::yield_now().await;
         let closed = || idle.each_ref().map(|task| task.is_finished());
@@ -210,7 +212,7 @@ mod tests {
         let slots = ConnectionSlots::new(16, 0);
         let held: Vec<_> = (0..3).map(|_| slots.try_acquire(IpAddr::from([10, 0, 0, 1]))).collect();
         assert!(slots.is_crowded());
-        let mut idle = Box::pin(wait_for_eviction(held[0].as_ref(), Instant::now()));
+        let mut idle = Box::pin(offer_slot_until_evicted(held[0].as_ref(), Instant::now()));
         assert!(futures::poll!(&mut idle).is_pending() && !slots.is_crowded());
     }
 

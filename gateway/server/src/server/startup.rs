@@ -115,7 +115,7 @@ impl StartupHandle {
     }
 
     /// Like [`Self::report_startup_work`], for a wait that depends on other processes or on the operator.
-    pub fn report_startup_blocked(&self, reason: &'static str) {
+    pub fn report_blocked_and_shorten_hold(&self, reason: &'static str) {
         self.report_progress(StartupProgress {
             reason,
             hold_until: self.0.max_hold_until.min(Instant::now() + BLOCKED_HOLD_TIME),
@@ -136,7 +136,7 @@ impl StartupHandle {
         state.running.get_or_init(|| {
             // Set this before the first request, because the cluster level decides which master key encrypts secrets.
             let data = gateway.data_path().clone();
-            gateway.settings().keyring.set_level_source(move || data.cluster_level());
+            gateway.settings().keyring.set_level_source_once(move || data.cluster_level());
             let sample = || AbortOnDropHandle::new(tasks::TRAFFIC.spawn((), |()| traffic::run_sampler()));
             RunningServices {
                 s3: GatewayService::for_port(state.s3_port, gateway.clone(), hooks.clone()),
@@ -163,16 +163,16 @@ impl StartupHandle {
 
     /// Returns the TLS configuration for a new connection. A client may already trust the lasting certificate, so this
     /// falls back on a provisional one only when requests are no longer held.
-    pub(super) async fn tls_for_connection(&self) -> Option<Arc<TlsTerminator>> {
+    pub(super) async fn wait_for_tls_config(&self) -> Option<Arc<TlsTerminator>> {
         if self.0.certificates.are_provisional() {
-            Box::pin(self.wait_for_gateway()).await;
+            Box::pin(self.wait_for_gateway_or_hold_end()).await;
         }
         let replaced = self.0.running.get().and_then(|running| running.certificates.as_ref());
         replaced.unwrap_or(&self.0.certificates).tls.clone()
     }
 
     /// Returns when the gateway runs, when requests are no longer held, or at shutdown.
-    async fn wait_for_gateway(&self) {
+    async fn wait_for_gateway_or_hold_end(&self) {
         let mut progress = self.0.progress.subscribe();
         while self.0.running.get().is_none() {
             let hold_until = progress.borrow().hold_until;
@@ -201,25 +201,30 @@ impl PortHandler {
     pub fn serve(&self, request: Request<Body>, level: ServiceLevel) -> impl Future<Output = HandledRequest> + use<> {
         match self.service_if_started() {
             Some(service) => Either::Left(service.serve(request, level)),
-            None => Either::Right(Box::pin(self.clone().serve_during_startup(request, level))),
+            None => Either::Right(Box::pin(self.clone().hold_or_respond_during_startup(request, level))),
         }
     }
 
-    /// See [`GatewayService::parse_error_response`].
-    pub fn parse_error_response(&self, status: StatusCode, peer: RemotePeer, header_case: HeaderCase) -> Bytes {
+    /// See [`GatewayService::record_and_render_parse_error`].
+    pub fn record_and_render_parse_error(
+        &self,
+        status: StatusCode,
+        peer: RemotePeer,
+        header_case: HeaderCase,
+    ) -> Bytes {
         match self.service_if_started() {
-            Some(service) => service.parse_error_response(status, peer, header_case),
+            Some(service) => service.record_and_render_parse_error(status, peer, header_case),
             None => render::raw_error_response(&Code::BadRequest.into(), RequestId::random().as_str(), "", header_case),
         }
     }
 
-    async fn serve_during_startup(self, request: Request<Body>, level: ServiceLevel) -> HandledRequest {
+    async fn hold_or_respond_during_startup(self, request: Request<Body>, level: ServiceLevel) -> HandledRequest {
         let state = &self.startup.0;
         let (mut head, body) = request.into_parts();
         let port = state.console_port.filter(|_| self.is_console).unwrap_or(state.s3_port);
         let kind = api::classify_during_startup(port, &state.routing, &mut head);
         if level == ServiceLevel::Full && matches!(kind, StartupRequest::Other(_)) {
-            self.startup.wait_for_gateway().await;
+            self.startup.wait_for_gateway_or_hold_end().await;
             if let Some(service) = self.service_if_started() {
                 return service.serve(Request::from_parts(head, body), level).await;
             }
@@ -238,7 +243,7 @@ impl PortHandler {
                 render_error(S3Error::with_message(Code::ServiceUnavailable, message), format)
             }
         };
-        retry::add_delay_headers(&mut response);
+        retry::add_retry_after_if_retryable(&mut response);
         response.headers_mut().insert(header::SERVER, HeaderValue::from_static("Cairn"));
         if head.method == Method::HEAD {
             *response.body_mut() = Body::empty();

@@ -51,7 +51,7 @@ async fn a_waiting_process_gives_its_reason_in_the_format_of_each_api() {
         ("POST s3.test/?Action=AssumeRole", "<ErrorResponse"),
         ("GET bucket.web.test/_cairn/health/live", "<h1>503 Service Unavailable</h1>"),
     ] {
-        handler.startup.report_startup_blocked(REASON);
+        handler.startup.report_blocked_and_shorten_hold(REASON);
         let response = send(&handler, request, ServiceLevel::Full).await;
         assert!(response.starts_with("503"), "{response}");
         assert!([expected, REASON, "retry-after"].iter().all(|part| response.contains(part)), "{response}");
@@ -64,7 +64,7 @@ async fn a_held_request_is_served_as_soon_as_the_gateway_runs() {
     let handler = starting_handler();
     let started = Instant::now();
     let start = async {
-        handler.startup.report_startup_blocked(REASON);
+        handler.startup.report_blocked_and_shorten_hold(REASON);
         sleep(BLOCKED_HOLD_TIME / 2).await;
         handler.startup.report_startup_work("It works.");
         sleep(MAX_HOLD_TIME / 2).await;

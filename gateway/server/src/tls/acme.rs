@@ -152,7 +152,7 @@ impl AcmeClient {
                 if let Err(error) = self.save_attempt(delay).await {
                     tracing::warn!(%error, "failed to save the ACME backoff state; a restart may order too early");
                 }
-                let renewed = self.renew_certificate(tls).await;
+                let renewed = self.order_and_install_certificate(tls).await;
                 let outcome = if renewed.is_ok() { "issued" } else { "failed" };
                 metrics::counter!("cairn_s3_acme_orders_total", "outcome" => outcome).increment(1);
                 match renewed {
@@ -222,24 +222,24 @@ impl AcmeClient {
     /// if no certificate covers all domains.
     fn time_until_renewal(&self, tls: &TlsTerminator) -> Duration {
         let certificates = tls.served.certificates.read();
-        let served = certificates.first().filter(|served| self.is_covered_by(served));
+        let served = certificates.first().filter(|served| self.are_all_domains_covered_by(served));
         let due = served.map_or(0, |served| served.not_after - served.not_after.saturating_sub(served.not_before) / 3);
         Duration::from_secs(due.saturating_sub(now_seconds()))
     }
 
-    fn is_covered_by(&self, certificate: &TlsCertificate) -> bool {
+    fn are_all_domains_covered_by(&self, certificate: &TlsCertificate) -> bool {
         self.settings.domains.iter().all(|domain| certificate.covers_host(domain))
     }
 
     /// Orders and installs a new certificate, and returns it with its private key in PEM format.
-    async fn renew_certificate(&self, tls: &TlsTerminator) -> Result<String, AcmeFailure> {
+    async fn order_and_install_certificate(&self, tls: &TlsTerminator) -> Result<String, AcmeFailure> {
         // The library panics on malformed URLs and timestamps from the server.
         let ordered =
             timeout(ATTEMPT_TIMEOUT, AssertUnwindSafe(Box::pin(self.order_certificate())).catch_unwind()).await;
         self.challenges.clear();
         let text = ordered?.map_err(|_| "a response from the ACME server is malformed")??;
         let certificate = TlsCertificate::from_pem(&self.certificate_files(), text.as_bytes(), text.as_bytes())?;
-        if !self.is_covered_by(&certificate) || certificate.not_after <= now_seconds() {
+        if !self.are_all_domains_covered_by(&certificate) || certificate.not_after <= now_seconds() {
             return Err("the issued certificate does not cover every domain, or has expired".into());
         }
         // Reject a certificate that is not valid yet: it would replace a valid one, and would not be due for renewal
@@ -253,7 +253,7 @@ impl AcmeClient {
             "an ACME certificate was issued"
         );
         *tls.served.certificates.write() = vec![certificate];
-        tls.run_blocking(ServedCertificates::log_and_export).await;
+        tls.run_blocking(ServedCertificates::log_warnings_and_export_expiry).await;
         Ok(text)
     }
 
@@ -262,7 +262,7 @@ impl AcmeClient {
         let new_order = NewOrder::new(&names);
         let mut order = match self.load_or_register_account().await?.new_order(&new_order).await {
             Err(Error::Api(problem)) if problem.r#type.as_deref() == Some(NO_SUCH_ACCOUNT) => {
-                self.register_account().await?.new_order(&new_order).await?
+                self.register_and_save_account().await?.new_order(&new_order).await?
             }
             order => order?,
         };
@@ -318,11 +318,11 @@ impl AcmeClient {
         };
         match spawn_blocking(read).await?? {
             Some(credentials) => Ok(Account::builder_with_http(self.transport()).from_credentials(credentials).await?),
-            None => self.register_account().await,
+            None => self.register_and_save_account().await,
         }
     }
 
-    async fn register_account(&self) -> Result<Account, AcmeFailure> {
+    async fn register_and_save_account(&self) -> Result<Account, AcmeFailure> {
         let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();
         let new_account =

@@ -130,7 +130,7 @@ impl TlsTerminator {
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn load(files: Vec<TlsPemFiles>, options: &TlsOptions) -> Result<Arc<Self>, TlsError> {
-        Self::with_poll_interval(files, options, CERTIFICATE_POLL_INTERVAL).map(Arc::new)
+        Self::load_with_poll_interval(files, options, CERTIFICATE_POLL_INTERVAL).map(Arc::new)
     }
 
     /// Returns a configuration that serves only until startup has finished, for a process that creates its own
@@ -139,7 +139,7 @@ impl TlsTerminator {
     /// # Errors
     /// The client CA's file is invalid, or no key can be generated.
     pub fn provisional(existing: Option<TlsCertificate>, options: &TlsOptions) -> Result<Arc<Self>, TlsError> {
-        let tls = Self::with_poll_interval(Vec::new(), options, CERTIFICATE_POLL_INTERVAL)?;
+        let tls = Self::load_with_poll_interval(Vec::new(), options, CERTIFICATE_POLL_INTERVAL)?;
         tls.served.certificates.write().push(existing.map_or_else(TlsCertificate::generate_temporary, Ok)?);
         Ok(Arc::new(Self { is_provisional: true, ..tls }))
     }
@@ -167,13 +167,13 @@ impl TlsTerminator {
         client: reqwest::Client,
         options: &TlsOptions,
     ) -> Result<Arc<Self>, TlsError> {
-        let tls = Self::with_poll_interval(Vec::new(), options, CERTIFICATE_POLL_INTERVAL)?;
+        let tls = Self::load_with_poll_interval(Vec::new(), options, CERTIFICATE_POLL_INTERVAL)?;
         let (acme, stored) = AcmeClient::open(settings, client).await?;
         tls.served.certificates.write().extend(stored);
         Ok(Arc::new(Self { acme: Some(acme), ..tls }))
     }
 
-    fn with_poll_interval(
+    fn load_with_poll_interval(
         files: Vec<TlsPemFiles>,
         options: &TlsOptions,
         poll_interval: Duration,
@@ -247,19 +247,19 @@ impl TlsTerminator {
     /// Keeps the certificates up to date. Never returns. Open connections are not affected.
     pub(super) async fn keep_certificates_current(self: Arc<Self>) {
         match &self.acme {
-            Some(acme) => ((), ()) = tokio::join!(self.watch_files(), acme.run(&self)),
-            None => self.watch_files().await,
+            Some(acme) => ((), ()) = tokio::join!(self.reload_changed_files_forever(), acme.run(&self)),
+            None => self.reload_changed_files_forever().await,
         }
     }
 
     /// Reloads changed certificate files and warns about upcoming expiry.
-    async fn watch_files(&self) {
+    async fn reload_changed_files_forever(&self) {
         let mut last_loaded = self.initial_fingerprint;
         let mut last_seen = self.initial_fingerprint;
         let mut last_attempted = self.initial_fingerprint;
         let mut next_notice = Instant::now();
         let mut timer = ReloadTimer::new(self.poll_interval);
-        self.run_blocking(ServedCertificates::log_and_export).await;
+        self.run_blocking(ServedCertificates::log_warnings_and_export_expiry).await;
         loop {
             if Instant::now() >= next_notice {
                 self.served.warn_of_expiry();
@@ -282,13 +282,13 @@ impl TlsTerminator {
                     last_loaded = current;
                     metrics::counter!("cairn_s3_tls_reloads_total", "outcome" => "taken").increment(1);
                     tracing::info!("reloaded the TLS certificates");
-                    self.run_blocking(ServedCertificates::log_and_export).await;
+                    self.run_blocking(ServedCertificates::log_warnings_and_export_expiry).await;
                     next_notice = Instant::now();
                 }
                 Some(Err(error)) => {
                     metrics::counter!("cairn_s3_tls_reloads_total", "outcome" => "refused").increment(1);
                     tracing::warn!(%error, "failed to load a new TLS certificate; still serving the previous one");
-                    self.run_blocking(ServedCertificates::log_and_export).await;
+                    self.run_blocking(ServedCertificates::log_warnings_and_export_expiry).await;
                 }
             }
         }
@@ -345,7 +345,7 @@ impl ServedCertificates {
         result
     }
 
-    fn log_and_export(&self) {
+    fn log_warnings_and_export_expiry(&self) {
         for certificate @ TlsCertificate { files, not_after: expires, .. } in &*self.certificates.read() {
             certificate.log_warnings();
             let name = files.certificate.display().to_string();

@@ -207,7 +207,8 @@ async fn a_valid_certificate_is_reloaded_without_closing_connections_and_an_inva
     let issuer = TestIssuer::new();
     let files = issuer.issue("served", &["localhost"]);
     let tls = Arc::new(
-        TlsTerminator::with_poll_interval(vec![files.clone()], &TlsOptions::default(), SHORT_POLL_INTERVAL).unwrap(),
+        TlsTerminator::load_with_poll_interval(vec![files.clone()], &TlsOptions::default(), SHORT_POLL_INTERVAL)
+            .unwrap(),
     );
     let server = start_server_with(ServerLimits::default(), Some(tls)).await;
     let mut open = connect(&server, &[&files], "localhost").await.unwrap();

@@ -56,7 +56,7 @@ pub fn explain_object<'a>(object: &'a str, endpoint: &'a AdminEndpoint) -> BoxFu
 
 async fn explain_object_unboxed(object: &str, endpoint: &AdminEndpoint) -> Result<()> {
     let mut endpoint = endpoint.clone();
-    let (bucket, key) = endpoint.resolve_object_argument(object, true)?;
+    let (bucket, key) = endpoint.select_alias_and_split_object_path(object, true)?;
     let endpoint = &endpoint;
     let fetch_page = |offset| {
         endpoint.call_with_long_timeout(
@@ -88,7 +88,7 @@ pub fn explain_access(args: &ExplainCommand) -> BoxFuture<'_, Result<()>> {
 async fn explain_access_unboxed(args: &ExplainCommand) -> Result<()> {
     let ExplainCommand::Access { user, action, resource, from, endpoint } = args;
     let mut endpoint = endpoint.clone();
-    let resource = endpoint.resolve_path_argument(resource).await?;
+    let resource = endpoint.select_alias_unless_bucket_exists(resource).await?;
     let resource = resource.strip_prefix("s3://").unwrap_or(resource);
     let call = routes::access().with_query("user", user).with_query("action", action).with_query("resource", resource);
     let response = endpoint.call_and_print(call.with_optional_query("from", *from), |decision| {

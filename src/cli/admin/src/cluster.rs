@@ -223,7 +223,7 @@ async fn set_config_with_unboxed(
     confirmation: ConfigChangeFlags,
 ) -> Result<()> {
     if redundancy::SETTINGS.contains(&name) {
-        let config = redundancy::preview_and_set(endpoint, name, value, confirmation).await?;
+        let config = redundancy::preview_then_set_unless_dry_run(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
             print_json_or_text(endpoint, &config, || print_or_exit(&render_config(&config)));
         }
@@ -286,7 +286,7 @@ pub fn run_quota(command: QuotaArgs) -> BoxFuture<'static, Result<()>> {
 
 async fn run_quota_unboxed(mut command: QuotaArgs) -> Result<()> {
     if !command.user {
-        command.endpoint.resolve_bucket_argument(&mut command.name)?;
+        command.endpoint.select_alias_and_reduce_to_bucket(&mut command.name)?;
     }
     let QuotaArgs { name, user, bytes, objects, remove, endpoint } = &command;
     ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid user name");

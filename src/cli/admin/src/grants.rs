@@ -73,7 +73,7 @@ pub fn run_grant(args: GrantArgs) -> BoxFuture<'static, Result<()>> {
 
 async fn run_grant_unboxed(args: GrantArgs) -> Result<()> {
     let GrantArgs { user, right, object, until, mut endpoint } = args;
-    let (bucket, key) = endpoint.resolve_object_argument(&object, true)?;
+    let (bucket, key) = endpoint.select_alias_and_split_object_path(&object, true)?;
     let until = until.map(|at| humantime::format_rfc3339_seconds(at.into()).to_string());
     let right = if right == "write" { GrantRight::Write } else { GrantRight::Read };
     let call = routes::grant(bucket, &NewGrant { user: user.clone(), key: key.to_owned(), right, until });
@@ -100,7 +100,7 @@ pub fn run_revoke(args: RevokeArgs) -> BoxFuture<'static, Result<()>> {
 
 async fn run_revoke_unboxed(args: RevokeArgs) -> Result<()> {
     let RevokeArgs { user, object, mut endpoint } = args;
-    let (bucket, key) = endpoint.resolve_object_argument(&object, true)?;
+    let (bucket, key) = endpoint.select_alias_and_split_object_path(&object, true)?;
     endpoint.call(routes::revoke(bucket).with_query("key", key).with_query("user", &user)).await?;
     print_json_or_text(&endpoint, &json!({ "revoked": object }), || outln!("Revoked."));
     // The caller may have the right to change grants without the right to list them.
@@ -126,7 +126,7 @@ pub fn list(args: ListGrantsArgs) -> BoxFuture<'static, Result<()>> {
 
 async fn list_unboxed(args: ListGrantsArgs) -> Result<()> {
     let ListGrantsArgs { object, user, mut endpoint } = args;
-    let location = object.as_deref().map(|object| endpoint.resolve_object_argument(object, false));
+    let location = object.as_deref().map(|object| endpoint.select_alias_and_split_object_path(object, false));
     let (bucket, key) = location.transpose()?.unwrap_or_default();
     let mut grants = Vec::new();
     let mut after = None::<String>;

@@ -27,7 +27,7 @@ pub struct ConfigChangeFlags {
 }
 
 /// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
-pub(crate) async fn preview_and_set(
+pub(crate) async fn preview_then_set_unless_dry_run(
     endpoint: &AdminEndpoint,
     name: &str,
     value: &str,

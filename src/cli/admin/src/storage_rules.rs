@@ -98,18 +98,18 @@ async fn run_unboxed(command: BucketCommand) -> Result<()> {
     let has_path = place::split_bucket_and_path(place::strip_alias_prefix(&name).trim_end_matches('/'))
         .is_ok_and(|(_, path)| !path.is_empty());
     ensure!(!has_path, "{name:?} is not a bucket name; to select some keys, use --prefix");
-    endpoint.resolve_bucket_argument(&mut name)?;
+    endpoint.select_alias_and_reduce_to_bucket(&mut name)?;
     let name = name.as_str();
     let mut call = routes::storage_rules(name);
     if let BucketCommand::Set { filter, .. } | BucketCommand::Unset { filter, .. } = &command {
-        let rules = apply_rule_change(endpoint.call(call).await?.rules.into(), filter, &command)?;
+        let rules = rules_after_change(endpoint.call(call).await?.rules.into(), filter, &command)?;
         call = routes::set_storage_rules(name, &NewStorageRules { rules });
     }
     endpoint.call_and_print(call, render_storage_rules).await.map(drop)
 }
 
 /// Returns the rules after `command`.
-fn apply_rule_change(
+fn rules_after_change(
     mut rules: Vec<BucketStorageRule>,
     filter: &RuleFilterArgs,
     command: &BucketCommand,

@@ -29,13 +29,13 @@ pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_inter
     if name.is_some() {
         return Ok(selected);
     }
-    let indexes = newest_of_each_cluster(repository, &selected).await?;
+    let indexes = read_newest_index_per_cluster(repository, &selected).await?;
     if indexes.len() == 1 {
         return Ok(selected);
     }
     let mut candidates = Vec::new();
     for index in indexes {
-        let is_empty = match has_no_objects(repository, &index).await {
+        let is_empty = match fetch_has_no_objects(repository, &index).await {
             Err(error) if error.is::<RepositoryFault>() => None,
             result => Some(result?),
         };
@@ -61,7 +61,7 @@ pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_inter
 }
 
 /// Returns one backup for each cluster, newest first. An unreadable older index does not prevent a restore.
-async fn newest_of_each_cluster(repository: &Repository, newest: &BackupIndex) -> Result<Vec<BackupIndex>> {
+async fn read_newest_index_per_cluster(repository: &Repository, newest: &BackupIndex) -> Result<Vec<BackupIndex>> {
     let older = repository.list_backup_names().await?.into_iter().rev().filter(|name| *name < newest.name);
     let reads = stream::iter(older).map(|name| async move { repository.read_index(&name).await });
     let mut reads = reads.buffered(PARALLEL_REQUESTS);
@@ -78,7 +78,7 @@ async fn newest_of_each_cluster(repository: &Repository, newest: &BackupIndex) -
 
 /// Returns whether a backup has no objects. Buckets and users do not count, because a new server's configuration may
 /// create them. Small objects have no chunks, so the metadata is read up to the first object.
-async fn has_no_objects(repository: &Repository, index: &BackupIndex) -> Result<bool> {
+async fn fetch_has_no_objects(repository: &Repository, index: &BackupIndex) -> Result<bool> {
     if index.chunks > 0 {
         return Ok(false);
     }

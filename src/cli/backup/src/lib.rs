@@ -16,4 +16,4 @@ pub mod task;
 pub use self::arguments::{BackupArgs, BackupMasterKeyArgs};
 pub use self::choice::choose_backup;
 pub use self::command::run;
-pub use self::place::check_output_directory;
+pub use self::place::reject_remote_looking_directory;

@@ -99,7 +99,7 @@ impl<'a> RepositoryAddress<'a> {
 ///
 /// # Errors
 /// It does not exist, and looks like a path on another machine or below an alias.
-pub fn check_output_directory(path: &Path) -> Result<()> {
+pub fn reject_remote_looking_directory(path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
     // An unreadable file of aliases must not prevent a restore.
     let has_alias =

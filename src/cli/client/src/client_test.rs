@@ -102,8 +102,8 @@ fn names_decrypt_only_with_their_key() {
     let [names, other] = ["a", "b"].map(|letter| NameCipher::new(letter.repeat(32)).unwrap());
     for name in ["x", "/a//ü/", "sixteen-bytes-16", "../\0"] {
         let stored = names.to_stored_name(name).unwrap();
-        assert_eq!(names.to_plain_name(&stored).as_deref(), Some(name));
-        assert_eq!(other.to_plain_name(&stored), None);
+        assert_eq!(names.decrypt_or_flag_foreign(&stored).as_deref(), Some(name));
+        assert_eq!(other.decrypt_or_flag_foreign(&stored), None);
     }
     assert!(names.to_stored_name("a/b").unwrap().starts_with(&names.to_stored_name("a/").unwrap()));
     // Stored names must stay readable. The expected value was computed with Python's `cryptography`.

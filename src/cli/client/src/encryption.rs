@@ -49,7 +49,7 @@ impl AgeKeys {
     ///
     /// # Errors
     /// A key cannot be read or is of an unknown kind. No message quotes a key.
-    pub fn load(recipients: &[String], secrets: &DecryptionArgs, is_upload: bool) -> Result<Arc<Self>> {
+    pub fn load_or_prompt(recipients: &[String], secrets: &DecryptionArgs, is_upload: bool) -> Result<Arc<Self>> {
         let mut keys = Self::default();
         for (number, argument) in (1..).zip(recipients) {
             keys.add_recipients(argument).with_context(|| format!("recipient {number}"))?;

@@ -87,17 +87,17 @@ fn run_in_session(runtime: &Runtime, options: ClientOptions, work: SessionWork) 
     out.report_and_get_exit_status(runtime.block_on(async {
         let session = ClientSession::new(options, out.clone())?;
         let shutdown = ShutdownSignal::listen()?;
-        out.exit_if_blocked_on_shutdown(shutdown.clone());
+        out.spawn_blocked_stdout_watchdog(shutdown.clone());
         let result = tokio::select! {
             biased;
             () = shutdown.wait_until_requested() => {
                 out.set_exit_status(status::INTERRUPTED);
                 Ok(())
             }
-            () = out.wait_until_closed() => Ok(()),
+            () = out.wait_until_stdout_closed() => Ok(()),
             result = work(&session) => result,
         };
-        session.abort_uploads_and_warn().await;
+        session.abort_uploads_and_warn_of_skips().await;
         result
     }))
 }

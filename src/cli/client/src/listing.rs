@@ -94,7 +94,7 @@ fn list_local(session: &ClientSession, root: ClientPath, query: SelectionQuery) 
             if entry.kind != ListedEntryKind::Folder || !(query.recursive || entry.name.is_empty()) {
                 return Some(entry);
             }
-            match read_directory(session, &root, &entry.name, &query.filter) {
+            match read_filtered_sorted_directory(session, &root, &entry.name, &query.filter) {
                 Ok(entries) => pending.extend(entries.into_iter().rev()),
                 Err(error) => session
                     .out
@@ -111,7 +111,7 @@ fn list_local(session: &ClientSession, root: ClientPath, query: SelectionQuery) 
 }
 
 /// Reads one directory, sorted as a bucket would list it.
-fn read_directory(
+fn read_filtered_sorted_directory(
     session: &ClientSession,
     root: &ClientPath,
     folder: &str,

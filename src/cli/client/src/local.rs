@@ -118,7 +118,7 @@ pub fn create_folders(root: &Path, folder: &str) -> Result<()> {
 ///
 /// # Errors
 /// The name is not safe, or something other than a regular file is in the way.
-pub fn prepare_download_path(root: &Path, name: &str) -> Result<PathBuf> {
+pub fn check_path_and_create_parents(root: &Path, name: &str) -> Result<PathBuf> {
     ensure_safe_file_name(name)?;
     create_folders(root, split_folder_and_name(name).0)?;
     let path = root.join(name);
@@ -140,7 +140,7 @@ pub fn prepare_download_path(root: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Opens or creates a file for reading and appending, and locks it against other `cairn` processes.
-pub fn open_locked(path: &Path, mode: u32) -> Result<File> {
+pub fn open_or_create_locked(path: &Path, mode: u32) -> Result<File> {
     let mut options = OpenOptions::new();
     let file = options.read(true).append(true).create(true).mode(mode).custom_flags(libc::O_NOFOLLOW).open(path)?;
     // A file system without locks is no reason to fail.
@@ -172,17 +172,17 @@ pub struct PartialDownload {
 impl PartialDownload {
     /// Opens the hidden file for `target`. `origin` is a fingerprint of the object; data left by an earlier download is
     /// kept only if that download had the same fingerprint.
-    pub fn open(target: PathBuf, origin: Option<blake3::Hash>, private: bool) -> Result<Self> {
+    pub fn resume_or_create(target: PathBuf, origin: Option<blake3::Hash>, private: bool) -> Result<Self> {
         // Use a hash, because the target's name may already have the maximum length.
         let hash = blake3::hash(target.file_name().unwrap_or_default().as_encoded_bytes()).to_hex();
         let [path, origin_path] =
             ["", ".origin"].map(|kind| target.with_file_name(format!(".{}{kind}{PARTIAL_SUFFIX}", &hash[..24])));
         let replaced_mode = fs::metadata(&target).ok().map(|old| old.mode() & 0o777 | durable::PRIVATE_MODE);
         let mode = if private { Some(durable::PRIVATE_MODE) } else { replaced_mode };
-        let mut file = open_locked(&path, mode.unwrap_or(0o666))?;
+        let mut file = open_or_create_locked(&path, mode.unwrap_or(0o666))?;
         let recorded_origin = || {
             let mut recorded_origin = [0; blake3::OUT_LEN];
-            open_locked(&origin_path, durable::PRIVATE_MODE)
+            open_or_create_locked(&origin_path, durable::PRIVATE_MODE)
                 .ok()?
                 .read_exact(&mut recorded_origin)
                 .ok()
@@ -194,10 +194,10 @@ impl PartialDownload {
             fs::remove_file(&path)?;
             let mut options = OpenOptions::new();
             options.write(true).create_new(true).mode(mode.unwrap_or(0o666)).open(&path)?;
-            file = open_locked(&path, durable::PRIVATE_MODE)?;
+            file = open_or_create_locked(&path, durable::PRIVATE_MODE)?;
             durable::remove_if_exists(&origin_path)?;
             if let Some(origin) = origin {
-                open_locked(&origin_path, durable::PRIVATE_MODE)?.write_all(origin.as_bytes())?;
+                open_or_create_locked(&origin_path, durable::PRIVATE_MODE)?.write_all(origin.as_bytes())?;
             }
         }
         if let Some(mode) = mode {

@@ -132,14 +132,14 @@ impl NameCipher {
     }
 
     /// Decrypts a stored name. Returns `None` if the name was not encrypted with the key in use.
-    pub fn to_plain_name(&self, stored: &str) -> Option<String> {
+    pub fn decrypt_or_flag_foreign(&self, stored: &str) -> Option<String> {
         let Some(key) = self.active_key() else { return Some(stored.to_owned()) };
         let decrypted = key.decrypt_name(stored);
         self.saw_foreign_name.fetch_or(decrypted.is_none(), Ordering::Relaxed);
         decrypted
     }
 
-    /// Whether [`Self::to_plain_name`] has met a name that it could not decrypt, since the last [`Self::reset_foreign_name_flag`].
+    /// Whether [`Self::decrypt_or_flag_foreign`] has met a name that it could not decrypt, since the last [`Self::reset_foreign_name_flag`].
     pub fn saw_foreign_name(&self) -> bool {
         self.saw_foreign_name.load(Ordering::Relaxed)
     }

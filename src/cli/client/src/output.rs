@@ -71,7 +71,7 @@ impl ClientOutput {
         Self { json, quiet, dry_run, ..Self::default() }
     }
 
-    /// Writes raw bytes to standard output. If that fails, [`Self::wait_until_closed`] resolves.
+    /// Writes raw bytes to standard output. If that fails, [`Self::wait_until_stdout_closed`] resolves.
     pub fn write_to_stdout(&self, bytes: &[u8]) {
         if self.stdout_closed.is_cancelled() {
             return;
@@ -84,13 +84,14 @@ impl ClientOutput {
             self.stdout_closed.cancel();
             match error.kind() {
                 ErrorKind::BrokenPipe => self.set_exit_status(status::BROKEN_PIPE),
-                _ => self.set_exit_status(self.print_and_classify(&Error::new(error).context("standard output"))),
+                _ => self
+                    .set_exit_status(self.print_error_and_map_to_status(&Error::new(error).context("standard output"))),
             }
         }
     }
 
     /// Spawns a task that exits the process after a signal if the command's thread is blocked on standard output.
-    pub fn exit_if_blocked_on_shutdown(&self, shutdown: ShutdownSignal) {
+    pub fn spawn_blocked_stdout_watchdog(&self, shutdown: ShutdownSignal) {
         let is_writing = self.is_writing.clone();
         tokio::spawn(async move {
             shutdown.wait_until_requested().await;
@@ -103,7 +104,7 @@ impl ClientOutput {
         });
     }
 
-    pub async fn wait_until_closed(&self) {
+    pub async fn wait_until_stdout_closed(&self) {
         self.stdout_closed.cancelled().await;
     }
 
@@ -163,7 +164,7 @@ impl ClientOutput {
 
     /// Reports a non-fatal error. The command may continue, but will not exit with 0.
     pub fn print_error_and_set_status(&self, error: &Error) {
-        let error_status = self.with_progress_suspended(|| self.print_and_classify(error));
+        let error_status = self.with_progress_suspended(|| self.print_error_and_map_to_status(error));
         self.set_exit_status(if [0, error_status].contains(&self.status.get()) {
             error_status
         } else {
@@ -220,7 +221,7 @@ impl ClientOutput {
         self.status.get()
     }
 
-    fn print_and_classify(&self, error: &Error) -> u8 {
+    fn print_error_and_map_to_status(&self, error: &Error) -> u8 {
         let text = format_error_chain(error);
         let response = error.downcast_ref::<StoreErrorResponse>();
         self.print_error_unless_repeated(

@@ -52,7 +52,7 @@ impl ClientPath {
         self.with_path(&scope::folder_prefix(self.path()))
     }
 
-    /// Appends `name` without validation. A name from a store must pass through `local::prepare_download_path` before it is written.
+    /// Appends `name` without validation. A name from a store must pass through `local::check_path_and_create_parents` before it is written.
     pub fn join(&self, name: &str) -> Self {
         self.with_path(&format!("{}{name}", self.path()))
     }

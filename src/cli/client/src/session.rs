@@ -97,14 +97,14 @@ impl ClientSession {
         self.stores.borrow_mut().insert(label, store.clone());
         let object = RemoteObject { store, bucket, key, version: None };
         if !object.bucket.is_empty() && self.checked_paths.borrow_mut().insert(text.to_owned()) {
-            Box::pin(self.choose_names_key(&object)).await?;
+            Box::pin(self.detect_and_set_names_key(&object)).await?;
         }
         Ok(ClientPath::Remote(object))
     }
 
     /// Selects, among the keys derived from the `--names-key` file, the one that encrypted the existing names at
     /// `place`.
-    async fn choose_names_key(&self, place: &RemoteObject) -> Result<()> {
+    async fn detect_and_set_names_key(&self, place: &RemoteObject) -> Result<()> {
         let Some(index) = place.detect_names_key().await.with_context(|| format!("cannot list {place}"))? else {
             return Ok(());
         };
@@ -146,7 +146,7 @@ impl ClientSession {
         }
     }
 
-    pub async fn abort_uploads_and_warn(&self) {
+    pub async fn abort_uploads_and_warn_of_skips(&self) {
         let upload_ids: Vec<String> = self.open_uploads.borrow().keys().cloned().collect();
         futures::future::join_all(upload_ids.iter().map(|id| self.abort_open_upload(id))).await;
         if self.names.saw_foreign_name() {

@@ -102,7 +102,7 @@ pub struct TransferContext<'a> {
 impl<'a> TransferContext<'a> {
     /// Loads the encryption keys and checks that they suit the direction. `is_upload` is whether the target is remote.
     pub fn new(session: &'a ClientSession, write_options: &'a ClientWriteOptions, is_upload: bool) -> Result<Self> {
-        let keys = AgeKeys::load(&write_options.encrypt_to, &write_options.secrets, is_upload)?;
+        let keys = AgeKeys::load_or_prompt(&write_options.encrypt_to, &write_options.secrets, is_upload)?;
         // Reject keys that would have no effect, because a user who passes one does not expect plaintext at the target.
         if is_upload {
             ensure!(
@@ -195,15 +195,16 @@ impl<'a> TransferContext<'a> {
         let is_verified = match (&source, job.target_folder.join(&job.target_name)) {
             (OpenedEntry::Object(object, head), ClientPath::Remote(target)) => {
                 let same_name = (&object.bucket, &object.key) == (&target.bucket, &target.key);
-                let onto_itself =
-                    (is_move || self.keys.can_encrypt()) && same_name && is_same_bucket(object, head, &target).await?;
+                let onto_itself = (is_move || self.keys.can_encrypt())
+                    && same_name
+                    && probe_is_same_bucket(object, head, &target).await?;
                 ensure!(!(is_move && onto_itself), "source and target are the same object");
                 // An explicitly named version is meant to replace whatever is current.
                 let expected_etag = (onto_itself && object.version.is_none()).then(|| head.etag.clone());
                 Box::pin(self.copy_between_objects(&source, object, head, &target, is_marker, expected_etag)).await?
             }
             (OpenedEntry::File { .. }, ClientPath::Remote(target)) => {
-                Box::pin(self.upload_file(&source, &target, job, is_move)).await?
+                Box::pin(self.upload_file_until_unchanged(&source, &target, job, is_move)).await?
             }
             (_, ClientPath::Local(_)) if is_marker => {
                 local::create_folders(&job.target_folder.local_path(), &job.target_name).map(|()| true)?
@@ -225,7 +226,7 @@ impl<'a> TransferContext<'a> {
     /// Uploads a file, and uploads it again if it changed in the meantime. Otherwise a file edited after it was read,
     /// but before the object was created, would be older than the object, and `sync` would never send the edit. `mv`
     /// does not upload again; it fails when it tries to remove the changed file.
-    async fn upload_file(
+    async fn upload_file_until_unchanged(
         &self,
         first: &OpenedEntry,
         target: &RemoteObject,
@@ -372,8 +373,8 @@ impl<'a> TransferContext<'a> {
         let resumable = !decrypts && head.checksum.is_some() && head.size > self.session.options.part_size;
         let fingerprint = resumable.then(|| blake3::hash(source.fingerprint().as_bytes()));
         // Stay on this thread, so that no job sees a directory that another has created but not yet synced.
-        let mut partial = PartialDownload::open(
-            local::prepare_download_path(&job.target_folder.local_path(), &job.target_name)?,
+        let mut partial = PartialDownload::resume_or_create(
+            local::check_path_and_create_parents(&job.target_folder.local_path(), &job.target_name)?,
             fingerprint,
             decrypts,
         )?;
@@ -444,10 +445,10 @@ impl<'a> TransferContext<'a> {
             return Ok(true);
         }
         let _permit = self.acquire_permit_if_large(one.size()).await?;
-        Ok(self.size_and_crc64(one).await? == self.size_and_crc64(other).await?)
+        Ok(self.get_or_compute_size_and_crc64(one).await? == self.get_or_compute_size_and_crc64(other).await?)
     }
 
-    async fn size_and_crc64(&self, source: &OpenedEntry) -> Result<(u64, Crc64)> {
+    async fn get_or_compute_size_and_crc64(&self, source: &OpenedEntry) -> Result<(u64, Crc64)> {
         if let OpenedEntry::Object(_, head) = source
             && let Some(crc) = head.crc64().filter(|_| !self.keys.can_decrypt())
         {
@@ -472,7 +473,7 @@ fn guess_attributes(names: &[&str]) -> WriteAttributes {
 
 /// Returns whether `object` and `other`, whose buckets have the same name, are in the same bucket. Two URLs may lead to
 /// one store, so the buckets count as the same if both show `object` with the same ETag, time and version.
-pub async fn is_same_bucket(object: &RemoteObject, head: &RemoteHead, other: &RemoteObject) -> Result<bool> {
+pub async fn probe_is_same_bucket(object: &RemoteObject, head: &RemoteHead, other: &RemoteObject) -> Result<bool> {
     if object.store.endpoint == other.store.endpoint {
         return Ok(true);
     }

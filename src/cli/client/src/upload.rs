@@ -249,7 +249,7 @@ impl ResumeFile {
         let name = json!([target.store.endpoint, target.bucket, target.stored_key().ok()?]);
         let path = directory.join(hash(&name.to_string()));
         Some(Self {
-            file: local::open_locked(&path, durable::PRIVATE_MODE).ok()?,
+            file: local::open_or_create_locked(&path, durable::PRIVATE_MODE).ok()?,
             path,
             fingerprint_hash: hash(fingerprint),
         })

@@ -33,7 +33,7 @@ pub fn start() -> io::Result<()> {
 }
 
 /// Queues whole lines for standard error. Before [`start`], it writes them directly.
-pub fn write_to_stderr(lines: &[u8]) {
+pub fn queue_for_stderr(lines: &[u8]) {
     match STDERR_QUEUE.get() {
         Some(queue) => queue.push_or_drop(lines),
         None => drop(write_until_error(io::stderr().as_fd(), lines)),
@@ -41,7 +41,7 @@ pub fn write_to_stderr(lines: &[u8]) {
 }
 
 /// Queues whole lines for standard output. Before [`start`], it writes them directly.
-pub fn write_to_stdout(lines: &[u8]) {
+pub fn queue_for_stdout(lines: &[u8]) {
     match STDOUT_QUEUE.get() {
         Some(queue) => queue.push_or_drop(lines),
         None => drop(write_until_error(io::stdout().as_fd(), lines)),

@@ -24,7 +24,7 @@ struct LogWriter;
 
 impl io::Write for LogWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        log_output::write_to_stderr(event);
+        log_output::queue_for_stderr(event);
         Ok(event.len())
     }
 

@@ -11,7 +11,7 @@ macro_rules! outln {
 /// Like `eprintln!`, but ignores a failed write. In a process that logs, the line joins the log's queue.
 #[macro_export]
 macro_rules! errln {
-    ($($argument:tt)+) => { $crate::log_output::write_to_stderr((format!($($argument)+) + "\n").as_bytes()) };
+    ($($argument:tt)+) => { $crate::log_output::queue_for_stderr((format!($($argument)+) + "\n").as_bytes()) };
 }
 
 /// Writes to standard output. A failure ends the process, so that a lost secret or a truncated result is not taken for

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::{BackupIndex, Repository, RepositoryOptions};
-use cairn_cli_backup::{check_output_directory, choose_backup};
+use cairn_cli_backup::{choose_backup, reject_remote_looking_directory};
 use cairn_cli_common::confirm::needs_confirmation;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::place::parse_bucket_name;
@@ -230,7 +230,7 @@ impl RestoreArgs {
     pub(crate) fn reject_remote_looking_outputs(&self) -> Result<()> {
         let is_url = self.objects.to.as_ref().is_some_and(|path| path.to_string_lossy().contains("://"));
         ensure!(!is_url, "--to takes a local directory; name a bucket with --as");
-        self.directories.iter().chain(&self.objects.to).try_for_each(|path| check_output_directory(path))
+        self.directories.iter().chain(&self.objects.to).try_for_each(|path| reject_remote_looking_directory(path))
     }
 
     /// Returns the name of the bucket to write, which is safe to use in a URL. The server checks the other naming rules.

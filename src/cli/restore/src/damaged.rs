@@ -123,7 +123,7 @@ async fn restore_damaged_chunks<'a>(
         let mut damaged_pages = Vec::new();
         let started_at = Instant::now();
         while damaged_pages.len() < MAX_BATCH_PAGES && started_at.elapsed() < MAX_BATCH_DURATION {
-            let Some((request, page)) = scan.next_finished_page(&check).await else {
+            let Some((request, page)) = scan.start_pages_and_await_next(&check).await else {
                 has_more = false;
                 break;
             };
@@ -176,7 +176,7 @@ async fn restore_queued_chunks(
         match put {
             Ok(Some(len)) => _ = stored.insert(id, len),
             Ok(None) => faults.add(&format!("chunk {id} is in no backup")),
-            Err(error) => faults.add_if_repository_fault(error)?,
+            Err(error) => faults.add_repository_fault_or_propagate(error)?,
         }
     }
     Ok(stored)

@@ -23,7 +23,7 @@ impl RestoreProblemList {
     }
 
     /// Records `error` if it means that the repository lacks intact data, and returns any other error.
-    pub fn add_if_repository_fault(&mut self, error: Error) -> Result<()> {
+    pub fn add_repository_fault_or_propagate(&mut self, error: Error) -> Result<()> {
         if !error.is::<RepositoryFault>() {
             return Err(error);
         }

@@ -28,13 +28,13 @@ pub fn disable_replication(setting: &[u8]) -> Result<Bytes> {
 ///
 /// # Errors
 /// A resource is a pattern whose meaning for `new` is unclear.
-pub fn rename_in_policy(policy: &[u8], old: &str, new: &str) -> Result<Bytes> {
+pub fn rename_bucket_in_policy(policy: &[u8], old: &str, new: &str) -> Result<Bytes> {
     let mut policy: Value = serde_json::from_slice(policy).context("the policy is not JSON")?;
     for statement in policy.get_mut("Statement").map_or(&mut [][..], as_mut_slice) {
         for element in ["Resource", "NotResource"] {
             for resource in statement.get_mut(element).map_or(&mut [][..], as_mut_slice) {
                 if let Value::String(arn) = resource {
-                    *arn = rename_in_arn(arn, old, new)?;
+                    *arn = rename_bucket_in_arn(arn, old, new)?;
                 }
             }
         }
@@ -49,7 +49,7 @@ fn as_mut_slice(value: &mut Value) -> &mut [Value] {
     }
 }
 
-fn rename_in_arn(arn: &str, old: &str, new: &str) -> Result<String> {
+fn rename_bucket_in_arn(arn: &str, old: &str, new: &str) -> Result<String> {
     // The path follows `arn:PARTITION:SERVICE:REGION:ACCOUNT:`.
     let path = arn.splitn(6, ':').nth(5).unwrap_or(arn);
     let start = arn.strip_suffix(path).unwrap_or_default();
@@ -76,7 +76,7 @@ mod tests {
                 { "NotResource": ["*", "arn:aws:s3:::*/x", "arn:aws:s3:::older/*"] },
             ]})
         };
-        let renamed = rename_in_policy(policy("old").to_string().as_bytes(), "old", "new").unwrap();
+        let renamed = rename_bucket_in_policy(policy("old").to_string().as_bytes(), "old", "new").unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&renamed).unwrap(), policy("new"));
     }
 
@@ -84,7 +84,7 @@ mod tests {
     fn a_pattern_of_bucket_names_is_refused() {
         for arn in ["arn:aws:s3:::o*/x", "arn:aws:s3:::ol?", "arn:aws:s3:::${aws:username}/*", "arn:*"] {
             let policy = json!({ "Statement": { "Resource": arn } }).to_string();
-            let error = rename_in_policy(policy.as_bytes(), "old", "new").unwrap_err();
+            let error = rename_bucket_in_policy(policy.as_bytes(), "old", "new").unwrap_err();
             assert!(error.to_string().contains(arn), "{error}");
         }
     }

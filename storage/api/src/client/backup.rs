@@ -96,7 +96,7 @@ pub async fn begin_backup(client: &Client) -> Result<BackupSession, BackupError>
     require_backup_level(client)?;
     let id = rand::random();
     let capture = async {
-        hold_all_groups(client, id, false).await?;
+        set_backup_hold_on_all_groups(client, id, false).await?;
         open_exports_with_retries(client, id).await
     };
     let session = capture.await;
@@ -113,7 +113,7 @@ pub async fn begin_backup(client: &Client) -> Result<BackupSession, BackupError>
 /// [`BackupError::Lapsed`], [`BackupError::Service`].
 pub async fn renew_backup(client: &Client, id: u64) -> Result<(), BackupError> {
     require_backup_level(client)?;
-    hold_all_groups(client, id, true).await
+    set_backup_hold_on_all_groups(client, id, true).await
 }
 
 /// Ends a backup, and records it as the last completed one if `completed_name` gives its name. Can be repeated.
@@ -242,7 +242,7 @@ fn all_groups(client: &Client) -> Vec<GroupId> {
     std::iter::once(ROOT_GROUP).chain(client.map().metadata_groups()).collect()
 }
 
-async fn hold_all_groups(client: &Client, id: u64, renew: bool) -> Result<(), BackupError> {
+async fn set_backup_hold_on_all_groups(client: &Client, id: u64, renew: bool) -> Result<(), BackupError> {
     submit_to_all_groups(client, BackupCommand::Hold { id, lease_ms: BACKUP_LEASE_MS, renew }).await
 }
 

@@ -20,7 +20,7 @@ pub fn can_rebuild(bad_blocks: impl IntoIterator<Item = u128>) -> bool {
 ///
 /// # Errors
 /// If no source serves some block: the error of a source that may serve it later, or else `Corrupt`.
-pub async fn read_by_block<S: Clone, F: Future<Output = Result<Vec<Bytes>, DiskError>>>(
+pub async fn read_blocks_from_any_source<S: Clone, F: Future<Output = Result<Vec<Bytes>, DiskError>>>(
     range: Range<u32>,
     mut sources: Vec<S>,
     read_range: impl Fn(S, Range<u32>) -> F,
@@ -68,7 +68,7 @@ mod tests {
                 std::future::ready(if bad & blocks(&range) == 0 { Ok(vec![bytes(range)]) } else { Err(DiskError::Corrupt) })
             };
             let range = start..start + len;
-            let read = futures::FutureExt::now_or_never(read_by_block(range.clone(), masks.clone(), read_range)).unwrap();
+            let read = futures::FutureExt::now_or_never(read_blocks_from_any_source(range.clone(), masks.clone(), read_range)).unwrap();
             let expected = can_rebuild(masks.iter().map(|bad| bad & blocks(&range))).then(|| bytes(range).to_vec());
             prop_assert!(read.ok().map(|buffers| buffers.concat()) == expected);
         }

@@ -73,7 +73,7 @@ impl ReadCacheGenerations {
         self.max_bytes / 2 - self.remaining_bytes
     }
 
-    pub fn lookup(&mut self, key: &ReadCacheKey, now: DualClockInstant) -> ReadCacheLookup {
+    pub fn lookup_and_count_miss(&mut self, key: &ReadCacheKey, now: DualClockInstant) -> ReadCacheLookup {
         let age = now.duration_since(self.started_at);
         if age >= KEY_LEASE_DURATION {
             let expired = std::mem::replace(self, Self::new(self.max_bytes, now));
@@ -158,12 +158,12 @@ impl CachingMetaService {
         }
     }
 
-    async fn query_object(&self, key: ReadCacheKey) -> Result<QueryResponse, ServiceError> {
+    async fn get_cached_or_query_object(&self, key: ReadCacheKey) -> Result<QueryResponse, ServiceError> {
         let (lookup, requested_at) = {
             // Read the clock under the lock, so that the cache sees times in order.
             let mut generations = self.generations.lock();
             let now = DualClockInstant::now();
-            (generations.lookup(&key, now), now)
+            (generations.lookup_and_count_miss(&key, now), now)
         };
         let query = match lookup {
             ReadCacheLookup::Hit(response) => {
@@ -193,7 +193,7 @@ impl MetaService for CachingMetaService {
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         match query {
             Query::Object { bucket, key, which, wanted, limit } => {
-                self.query_object((group, ObjectQuery { bucket, key, which, wanted, limit })).boxed()
+                self.get_cached_or_query_object((group, ObjectQuery { bucket, key, which, wanted, limit })).boxed()
             }
             query => self.inner.query(group, query),
         }
@@ -222,8 +222,12 @@ mod tests {
     fn only_frequent_queries_are_hot() {
         let start = DualClockInstant::now();
         let mut cache = ReadCacheGenerations::new(1 << 20, start);
-        let mut is_hot =
-            |ms| matches!(cache.lookup(&key(0), start.advanced_by(Duration::from_millis(ms))), ReadCacheLookup::Hot);
+        let mut is_hot = |ms| {
+            matches!(
+                cache.lookup_and_count_miss(&key(0), start.advanced_by(Duration::from_millis(ms))),
+                ReadCacheLookup::Hot
+            )
+        };
         assert_eq!([0, 150, 300, 450, 460, 470, 900].map(&mut is_hot), [false, false, false, false, true, true, false]);
     }
 
@@ -233,7 +237,7 @@ mod tests {
         let mut cache = ReadCacheGenerations::new(1 << 20, now);
         for _ in 0..3 {
             for number in 0..1000 {
-                cache.lookup(&key(number), now);
+                cache.lookup_and_count_miss(&key(number), now);
                 cache.insert_if_fits(
                     &key(number),
                     QueryResponse::Referenced(vec![true; 16 << 10]),
@@ -241,8 +245,9 @@ mod tests {
                     KEY_LEASE_DURATION,
                 );
             }
-            let hits =
-                (0..1000).filter(|number| matches!(cache.lookup(&key(*number), now), ReadCacheLookup::Hit(_))).count();
+            let hits = (0..1000)
+                .filter(|number| matches!(cache.lookup_and_count_miss(&key(*number), now), ReadCacheLookup::Hit(_)))
+                .count();
             assert_eq!(hits, 30);
             assert!(cache.current.len() + cache.previous.len() < 100);
             now = now.advanced_by(KEY_LEASE_DURATION);

@@ -236,7 +236,7 @@ pub trait ClusterDisks: Send + Sync + 'static {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 
-    /// See [`Client::scarce_memory_parts`].
+    /// See [`Client::fetch_scarce_memory_parts`].
     fn scarce_memory(&self, _node: NodeId) -> BoxFuture<'_, Vec<String>> {
         std::future::ready(Vec::new()).boxed()
     }
@@ -319,7 +319,11 @@ impl Client {
 
     /// Returns for each of up to 10,000 chunks of a group whether an object or an upload needs it. At level 1 a chunk
     /// also counts as needed until the manifests of its deleted objects are collected.
-    pub async fn check_chunks_needed(&self, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<Vec<bool>, ServiceError> {
+    pub async fn query_which_chunks_needed(
+        &self,
+        group: GroupId,
+        hashes: Vec<[u8; 32]>,
+    ) -> Result<Vec<bool>, ServiceError> {
         let count = hashes.len();
         if count == 0 {
             return Ok(Vec::new());
@@ -365,7 +369,7 @@ impl Client {
 
     /// Returns another node's [`cairn_storage_base::memory_wait::scarce_parts`], or nothing if it does not respond or its
     /// release does not report them.
-    pub async fn scarce_memory_parts(&self, node: NodeId) -> Vec<String> {
+    pub async fn fetch_scarce_memory_parts(&self, node: NodeId) -> Vec<String> {
         self.disks.scarce_memory(node).await
     }
 

@@ -1,6 +1,6 @@
 //! `cairn upgrade`: surveys the levels of all nodes, and raises the cluster to the newest level.
 //!
-//! [`finish_upgrade`] takes these steps. Each can be repeated, and after a crash the cluster keeps working.
+//! [`raise_cluster_to_newest_level`] takes these steps. Each can be repeated, and after a crash the cluster keeps working.
 //!
 //! | Step | After a crash |
 //! | --- | --- |
@@ -116,7 +116,7 @@ pub async fn survey_levels(client: &Client) -> LevelSurvey {
 ///
 /// # Errors
 /// See [`UpgradeError`]; after `Blocked` nothing has changed.
-pub async fn finish_upgrade(client: &Client) -> Result<LevelSurvey, UpgradeError> {
+pub async fn raise_cluster_to_newest_level(client: &Client) -> Result<LevelSurvey, UpgradeError> {
     let target = ClusterLevel::NEWEST;
     let before = LevelSurvey::query_or_raise_levels(client, fetch_committed_map(client).await?, None).await;
     if before.level >= target {

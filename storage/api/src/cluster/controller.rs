@@ -232,7 +232,7 @@ impl<'a> VoterSites<'a> {
     }
 
     /// Returns the disks that are not known to lack the space for a voter that is on `from`.
-    fn sites_with_space_for(&self, from: DiskSite) -> impl Iterator<Item = DiskSite> {
+    fn sites_not_known_too_full_for(&self, from: DiskSite) -> impl Iterator<Item = DiskSite> {
         let id = |site: DiskSite| self.topology.disk_entry(site).id;
         self.with_space
             .iter()
@@ -369,7 +369,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         // last copy.
         let is_healthy = |(replica, disk): &&Voter| self.is_active(*disk) && !(has_quorum && self.is_lost(*replica));
         let (healthy, unhealthy): (Vec<Voter>, Vec<Voter>) = entry.replicas.iter().partition(is_healthy);
-        entry.joining = pair_with_replaced_voters(&self.pick_new_voter_disks(&healthy, has_quorum), &unhealthy, ids);
+        entry.joining = allocate_joining_replicas(&self.pick_new_voter_disks(&healthy, has_quorum), &unhealthy, ids);
         // Without a majority the membership cannot change, and the map must keep showing which voters are missing.
         if !entry.joining.is_empty() || !has_quorum {
             return;
@@ -439,7 +439,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         // leaves too if no disk could ever replace it, or the drain would never end.
         let leaves = |(_, disk): &Voter| match self.disk(*disk).map(|entry| entry.state) {
             None | Some(DiskState::Removed) => true,
-            Some(DiskState::Draining) => are_all_running && self.are_the_only_disks(healthy),
+            Some(DiskState::Draining) => are_all_running && self.voters_occupy_all_disks(healthy),
             Some(DiskState::Active | DiskState::Out) => false,
         };
         if healthy.is_empty() { Vec::new() } else { unhealthy.iter().copied().filter(leaves).collect() }
@@ -468,13 +468,16 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
                 (cost(to).crowding < current_cost.crowding).then_some(to)
             };
             let find_space = || {
-                let to = self
-                    .disks
-                    .cheapest_site(self.disks.sites_with_space_for(from).filter(|to| !others.contains(to)), cost)?;
+                let to = self.disks.cheapest_site(
+                    self.disks.sites_not_known_too_full_for(from).filter(|to| !others.contains(to)),
+                    cost,
+                )?;
                 (cost(to).crowding <= current_cost.crowding).then_some(to)
             };
             let even_out = || {
-                let to = self.disks.cheapest_site(self.disks.sites_with_space_for(from).filter(is_elsewhere), cost)?;
+                let to = self
+                    .disks
+                    .cheapest_site(self.disks.sites_not_known_too_full_for(from).filter(is_elsewhere), cost)?;
                 (cost(to) < current_cost).then_some(to)
             };
             let to = (current_cost.crowding > GroupCrowding::default())
@@ -494,7 +497,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
     }
 
     /// Whether no disk could ever join `voters`: not even one that is down for now.
-    fn are_the_only_disks(&self, voters: &[Voter]) -> bool {
+    fn voters_occupy_all_disks(&self, voters: &[Voter]) -> bool {
         let mut staying = self.map.disks.iter().filter(|disk| matches!(disk.state, DiskState::Active | DiskState::Out));
         staying.all(|disk| voters.iter().any(|(_, voter)| *voter == disk.id))
     }
@@ -521,7 +524,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
 }
 
 /// Creates a joining replica on each of `disks`, and lets each replace one of the `unhealthy` voters while any is left.
-fn pair_with_replaced_voters(
+fn allocate_joining_replicas(
     disks: &[DiskId],
     unhealthy: &[Voter],
     ids: &mut ReplicaIdAllocator,

@@ -132,14 +132,14 @@ impl std::fmt::Debug for RootCredentials {
 ///
 /// # Errors
 /// [`StartError::Directory`] where no directory could store the secret, or every saved copy of it is unusable.
-pub fn load_or_create_cluster_secret(
+pub fn resolve_and_save_cluster_secret(
     directories: &[PathBuf],
     configured: Option<ClusterSecret>,
 ) -> Result<ClusterSecret, StartError> {
     if let Some(configured) = configured {
         return Ok(configured);
     }
-    let SavedValue { value: saved, writable_dirs } = read_secret(directories)?;
+    let SavedValue { value: saved, writable_dirs } = read_secret_and_writable_dirs(directories)?;
     let secret = saved.unwrap_or_else(ClusterSecret::random);
     save_in_all_directories(&writable_dirs, SECRET_FILE, &Zeroizing::new(format!("{}\n", &*secret.0)))?;
     // Failures are logged, and the node can run without this file.
@@ -149,7 +149,7 @@ pub fn load_or_create_cluster_secret(
 
 /// Returns the cluster secret saved in the directories, if any has a usable one. Unusable files are logged.
 pub fn load_cluster_secret(directories: &[PathBuf]) -> Option<ClusterSecret> {
-    read_secret(directories)
+    read_secret_and_writable_dirs(directories)
         .inspect_err(|error| tracing::error!(%error, "failed to read the cluster secret"))
         .ok()?
         .value
@@ -158,7 +158,7 @@ pub fn load_cluster_secret(directories: &[PathBuf]) -> Option<ClusterSecret> {
 /// Returns the saved cluster secret, and the directories whose file may be overwritten. A BOM or comment in the file is
 /// dropped only if the node is known to have run without it. Otherwise the cluster may be using it as part of the
 /// secret, so it stays.
-fn read_secret(directories: &[PathBuf]) -> Result<SavedValue<ClusterSecret>, StartError> {
+fn read_secret_and_writable_dirs(directories: &[PathBuf]) -> Result<SavedValue<ClusterSecret>, StartError> {
     let verbatim = |file: &TextFile| ClusterSecret::new(str::from_utf8(file.bytes()).ok()?).ok();
     let was_in_use = |secret: &ClusterSecret| {
         directories.iter().any(|directory| {
@@ -182,7 +182,7 @@ fn read_secret(directories: &[PathBuf]) -> Result<SavedValue<ClusterSecret>, Sta
 ///
 /// # Errors
 /// [`StartError::Directory`] where no directory could store the credentials, or every saved copy of them is unusable.
-pub fn resolve_root_credentials(
+pub fn resolve_and_save_root_credentials(
     directories: &[PathBuf],
     configured: Option<RootCredentials>,
     may_generate: bool,

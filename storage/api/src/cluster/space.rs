@@ -171,7 +171,7 @@ impl SpaceByDisk {
     ///
     /// Shares follow the disks' usable space, once that would relieve a nearly full disk, or let a disk with a reduced
     /// share take a quarter more. Moves do not change the usable space, so they never cause further moves.
-    pub fn next_shares(&self, map: &ClusterMap) -> Option<Vec<(DiskId, u16)>> {
+    pub fn next_shares_if_change_due(&self, map: &ClusterMap) -> Option<Vec<(DiskId, u16)>> {
         let accepting = map.disks.iter().filter(|disk| disk.accepts_chunks());
         let per_weight =
             accepting.map(|disk| Some((disk.id, self.usable_bytes.get(&disk.id)? / u64::from(disk.weight))));

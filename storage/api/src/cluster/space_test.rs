@@ -36,20 +36,20 @@ fn moves_stop_before_repairs_and_repairs_before_a_disk_counts_as_full() {
 #[test]
 fn a_disk_that_others_have_filled_gets_a_smaller_share_until_it_has_space_again() {
     let (mut map, spaces) = cluster_with_space(&[(1, 20, 80), (1, 20, 80), (1, 20, 80), (1, 20, 30)]);
-    assert_eq!(spaces.next_shares(&map), None, "no disk is near its limit");
+    assert_eq!(spaces.next_shares_if_change_due(&map), None, "no disk is near its limit");
     let (_, filled) = cluster_with_space(&[(1, 20, 80), (1, 20, 80), (1, 20, 80), (1, 20, 1)]);
-    map.layout.shares = filled.next_shares(&map).unwrap();
+    map.layout.shares = filled.next_shares_if_change_due(&map).unwrap();
     assert_eq!(map.layout.shares, [(disk_id(3), 159)]);
     let (_, moved) = cluster_with_space(&[(1, 25, 75), (1, 25, 75), (1, 26, 74), (1, 4, 17)]);
-    assert_eq!((filled.next_shares(&map), moved.next_shares(&map)), (None, None));
+    assert_eq!((filled.next_shares_if_change_due(&map), moved.next_shares_if_change_due(&map)), (None, None));
     let (_, freed) = cluster_with_space(&[(1, 25, 75), (1, 25, 75), (1, 26, 74), (1, 4, 96)]);
-    assert_eq!(freed.next_shares(&map), Some(Vec::new()));
+    assert_eq!(freed.next_shares_if_change_due(&map), Some(Vec::new()));
 }
 
 #[test]
 fn disks_that_fill_up_together_keep_their_shares() {
     let (map, spaces) = cluster_with_space(&[(1, 99, 1), (1, 97, 2), (1, 95, 4), (1, 90, 9)]);
-    assert_eq!(spaces.next_shares(&map), None);
+    assert_eq!(spaces.next_shares_if_change_due(&map), None);
 }
 
 #[test]

@@ -61,10 +61,10 @@ pub(super) fn has_unreadable_range(map: &ClusterMap, is_up: impl Fn(DiskId) -> b
     }
     map.layout.tables_for_new_pieces().any(|(form, table)| {
         table.rows().iter().any(|row| match form {
-            StorageForm::Copies => !cluster.may_have_all_pieces_up(row, |_| true),
+            StorageForm::Copies => !cluster.may_have_complete_holder_up(row, |_| true),
             StorageForm::Shards(scheme) => {
                 let served = (0..scheme.width())
-                    .filter(|shard| cluster.may_have_all_pieces_up(row, |position| position == *shard));
+                    .filter(|shard| cluster.may_have_complete_holder_up(row, |position| position == *shard));
                 served.count() < scheme.data_shards()
             }
         })
@@ -194,7 +194,7 @@ impl<'a> ToleranceModel<'a> {
     ///
     /// A slot that is filling in place of a leaver which is down still lacks pieces. Any other filling slot may belong to
     /// a disk that has returned with its pieces.
-    fn may_have_all_pieces_up(&self, row: &PlacementRow, is_wanted: impl Fn(usize) -> bool) -> bool {
+    fn may_have_complete_holder_up(&self, row: &PlacementRow, is_wanted: impl Fn(usize) -> bool) -> bool {
         let is_up = |disk| self.site_if_up(disk).is_some();
         let is_member = |disk| {
             self.topology.site(disk).is_some_and(|site| self.topology.disk_entry(site).state != DiskState::Removed)

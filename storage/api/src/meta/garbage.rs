@@ -131,7 +131,7 @@ pub struct GarbageState {
 
 impl GarbageState {
     /// Whether further rounds may free the space of deleted objects.
-    pub fn may_free_space(&self) -> bool {
+    pub fn more_rounds_may_free_space(&self) -> bool {
         self.deleted_manifests > 0 && !self.is_held_for_backup || self.rounds.current < self.rounds.swept_by
     }
 }

@@ -220,7 +220,7 @@ impl<'r> LifecycleEvaluator<'r> {
     }
 
     /// Returns the storage classes that this version is due for, coldest first, each with the tags it requires. Call
-    /// this before [`Self::evaluate_next`], which advances past the version.
+    /// this before [`Self::advance_and_find_due_expiration`], which advances past the version.
     pub fn due_transitions(&self, key: &str, record: &VersionRecord, is_latest: bool) -> Vec<(&'r str, &'r [TagPair])> {
         let rank = |class: &[u8]| TRANSITION_CLASSES.iter().position(|known| known.as_bytes() == class);
         let current_rank = record.attributes.label(VersionLabel::StorageClass).and_then(|class| rank(class));
@@ -246,7 +246,7 @@ impl<'r> LifecycleEvaluator<'r> {
     }
 
     /// Returns the expiration due for this version, if any. `is_last` means that it is the oldest version of its key.
-    pub fn evaluate_next(
+    pub fn advance_and_find_due_expiration(
         &mut self,
         key: &str,
         record: &VersionRecord,

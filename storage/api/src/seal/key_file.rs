@@ -182,7 +182,7 @@ mod tests {
 
     fn keyring_at_level(level: ClusterLevel, text: &str) -> Keyring {
         let keyring = Keyring::parse(text.as_bytes()).unwrap();
-        keyring.set_level_source(move || level);
+        keyring.set_level_source_once(move || level);
         keyring
     }
 
@@ -210,7 +210,7 @@ mod tests {
             let level = Arc::new(AtomicU32::new(1));
             let clone = keyring.clone();
             let current = level.clone();
-            keyring.set_level_source(move || ClusterLevel(current.load(Ordering::Relaxed)));
+            keyring.set_level_source_once(move || ClusterLevel(current.load(Ordering::Relaxed)));
             for (number, key) in [(1, old.as_str()), (2, KEY)] {
                 level.store(number, Ordering::Relaxed);
                 assert_eq!(clone.seal("", b"x").unwrap(), seal_under(key), "{text:?} at level {number}");
@@ -279,7 +279,7 @@ mod tests {
     fn the_default_key_follows_the_bare_cluster_secret_from_level_2() {
         let cluster_keyring = |text: &str, level| {
             let keyring = Keyring::default().with_cluster_keys(&ClusterSecret::new(text).unwrap()).unwrap();
-            keyring.set_level_source(move || level);
+            keyring.set_level_source_once(move || level);
             keyring
         };
         let stray = format!("{COMMENT}\n{KEY}");

@@ -135,7 +135,7 @@ impl Keyring {
     }
 
     /// Creates a keyring from the content of a key file, an environment variable or a command's output. See also
-    /// [`Self::set_level_source`].
+    /// [`Self::set_level_source_once`].
     ///
     /// # Errors
     /// The content is not text, or has no key or a short one.
@@ -169,7 +169,7 @@ impl Keyring {
 
     /// Gives this keyring and all its clones the source of the cluster level. Until then they assume level 1. Only the
     /// first call has an effect; it logs [`Self::misread_key_warning`].
-    pub fn set_level_source(&self, level: impl Fn() -> ClusterLevel + Send + Sync + 'static) {
+    pub fn set_level_source_once(&self, level: impl Fn() -> ClusterLevel + Send + Sync + 'static) {
         if self.transition.as_ref().is_some_and(|transition| transition.level.set(Box::new(level)).is_ok())
             && let Some(warning) = self.misread_key_warning()
         {
@@ -210,7 +210,7 @@ impl Keyring {
 
     /// Finds the master key with this id, to decrypt stored data. Warns once about each misread key that data still
     /// depends on.
-    fn find_key_for_stored(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
+    fn find_key_and_warn_if_misread(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
         let key = self.keys.iter().chain(self.restored_keys.iter()).find(|key| key.id == id)?;
         if let Some(misreading) = &key.misreading
             && !self.is_sealing_key(key)
@@ -228,7 +228,7 @@ impl Keyring {
 
     /// Finds the master key with this id, to decrypt a client's token. A guessable key allows forgery, so it is
     /// accepted only while it is still the key that encrypts.
-    fn find_key_for_token(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
+    fn find_key_trusted_for_tokens(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
         let key = self.keys.iter().find(|key| key.id == id)?;
         let is_guessable = key.misreading.as_ref().is_some_and(|misreading| misreading.is_guessable);
         (!is_guessable || self.is_sealing_key(key)).then_some(key)
@@ -308,7 +308,7 @@ impl Keyring {
     /// # Errors
     /// [`SealError::OtherKey`], [`SealError::Damaged`].
     pub fn unseal(&self, purpose: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        Self::unseal_with(|id| self.find_key_for_stored(id), purpose, sealed)
+        Self::unseal_with(|id| self.find_key_and_warn_if_misread(id), purpose, sealed)
     }
 
     fn unseal_with<'a>(
@@ -346,7 +346,7 @@ impl Keyring {
     /// As [`Self::unseal`].
     pub fn unseal_token(&self, purpose: &str, sealed: &str) -> Result<Zeroizing<Vec<u8>>, SealError> {
         Self::unseal_with(
-            |id| self.find_key_for_token(id),
+            |id| self.find_key_trusted_for_tokens(id),
             purpose,
             &URL_SAFE_NO_PAD.decode(sealed).map_err(|_| SealError::Damaged)?,
         )

@@ -52,7 +52,7 @@ impl Keyring {
         let Some(sealed) = stored.strip_prefix(SEALED_PREFIX) else { return true };
         let head = sealed.get(..HEADER_BASE64_LEN).and_then(|head| URL_SAFE_NO_PAD.decode(head).ok());
         let id = head.as_deref().and_then(|head| head.get(1..=KEY_ID_LEN));
-        id.is_some_and(|id| self.find_key_for_stored(id).is_some())
+        id.is_some_and(|id| self.find_key_and_warn_if_misread(id).is_some())
     }
 }
 

@@ -72,7 +72,7 @@ pub fn create_table(topology: &Topology, form: StorageForm, epoch: Epoch) -> Opt
     }
     // The second round corrects the choices that the first made early.
     for _ in 0..2 {
-        planner.shuffled_row_numbers().for_each(|row_number| planner.even_out_duties(row_number));
+        planner.shuffled_row_numbers().for_each(|row_number| planner.reorder_row_to_even_duties(row_number));
     }
     PlacementTable::new(planner.rows.into_owned())
 }
@@ -102,7 +102,7 @@ pub fn plan_table_step(
         // Copies are interchangeable, so a row that has a new epoch anyway can be reordered for free.
         for row_number in planner.shuffled_row_numbers() {
             if planner.changed_rows[row_number] {
-                planner.even_out_duties(row_number);
+                planner.reorder_row_to_even_duties(row_number);
             }
         }
     }
@@ -163,20 +163,24 @@ impl<'a> TablePlanner<'a> {
     }
 
     /// Whether the leaver's pieces are those of the slot at `position`.
-    fn has_pieces_of(&self, leaver: &Leaver, position: usize) -> bool {
+    fn leaver_holds_slot_pieces(&self, leaver: &Leaver, position: usize) -> bool {
         self.form == StorageForm::Copies || usize::from(leaver.position) == position
     }
 
     /// Returns the row's leavers that accept chunks and still have pieces of the slot at `position`.
     fn former_holders(&self, row_number: usize, position: usize) -> impl Iterator<Item = usize> + '_ {
-        let leavers = self.rows[row_number].leaving.iter().filter(move |leaver| self.has_pieces_of(leaver, position));
+        let leavers =
+            self.rows[row_number].leaving.iter().filter(move |leaver| self.leaver_holds_slot_pieces(leaver, position));
         leavers.filter_map(|leaver| self.topology.accepting_disk_index(leaver.disk))
     }
 
     /// Whether a disk is handing over other shards of the row than those of `position`.
     fn is_leaving_other_slot(&self, row_number: usize, position: usize, disk: usize) -> bool {
         let id = self.topology.disks[disk].id;
-        self.rows[row_number].leaving.iter().any(|leaver| leaver.disk == id && !self.has_pieces_of(leaver, position))
+        self.rows[row_number]
+            .leaving
+            .iter()
+            .any(|leaver| leaver.disk == id && !self.leaver_holds_slot_pieces(leaver, position))
     }
 
     /// Whether the slot at `position` may move voluntarily: all other slots of the row are complete.
@@ -197,7 +201,7 @@ impl<'a> TablePlanner<'a> {
     fn assign_slot(&mut self, row_number: usize, position: usize, disk: usize) {
         let slot = Slot { disk: self.topology.disks[disk].id, filling: true };
         let mut leaving = self.rows[row_number].leaving.clone();
-        leaving.retain(|leaver| !(leaver.disk == slot.disk && self.has_pieces_of(leaver, position)));
+        leaving.retain(|leaver| !(leaver.disk == slot.disk && self.leaver_holds_slot_pieces(leaver, position)));
         self.reachable_leavers -= self.rows[row_number].leaving.len() - leaving.len();
         let row = &mut self.rows.to_mut()[row_number];
         let members = &mut self.slot_disks[row_number];
@@ -231,7 +235,7 @@ impl<'a> TablePlanner<'a> {
     }
 
     /// Reorders a row so that its first slot, and then its other data shards, go to the disks that have the fewest.
-    fn even_out_duties(&mut self, row_number: usize) {
+    fn reorder_row_to_even_duties(&mut self, row_number: usize) {
         let Some(mut disks) = self.slot_disks[row_number].iter().copied().collect::<Option<Vec<usize>>>() else {
             return;
         };

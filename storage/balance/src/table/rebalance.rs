@@ -43,9 +43,10 @@ impl TablePlanner<'_> {
                     .zip(0..)
                     .for_each(|(disk, position)| slots[*disk].push((row_number, position)));
             }
-            while self.try_move_chain(&slots, DiskLoad::is_overloaded, DiskLoad::is_below_share)
-                || self.try_move_chain(&slots, DiskLoad::is_above_share, DiskLoad::is_underloaded)
-            {}
+            while self.try_apply_chain_of_moves(&slots, DiskLoad::is_overloaded, DiskLoad::is_below_share)
+                || self.try_apply_chain_of_moves(&slots, DiskLoad::is_above_share, DiskLoad::is_underloaded)
+            {
+            }
         }
     }
 
@@ -109,7 +110,7 @@ impl TablePlanner<'_> {
 
     /// Makes the shortest chain of moves, each in another row, from a disk that `is_donor` to one that `is_receiver`. The disks
     /// between them keep their number of slots. Returns whether there is such a chain.
-    fn try_move_chain(
+    fn try_apply_chain_of_moves(
         &mut self,
         slots: &[Vec<(usize, usize)>],
         is_donor: fn(&DiskLoad) -> bool,

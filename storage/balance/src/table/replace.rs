@@ -35,7 +35,7 @@ impl TablePlanner<'_> {
                     if only_former { former } else { former.or(self.find_emptiest_disk(row_number, position, &draft)) };
                 if let Some(disk) = candidate {
                     self.assign_slot(row_number, position, disk);
-                    self.spread.add_to_draft(&mut draft, disk);
+                    self.spread.add_to_draft_if_allowed(&mut draft, disk);
                 }
             }
         }
@@ -43,7 +43,7 @@ impl TablePlanner<'_> {
             let former = self.find_former_holder(row_number, position, &draft);
             let Some(disk) = former.or_else(|| self.find_emptiest_disk(row_number, position, &draft)) else { break };
             self.assign_slot(row_number, position, disk);
-            self.spread.add_to_draft(&mut draft, disk);
+            self.spread.add_to_draft_if_allowed(&mut draft, disk);
         }
         // A disk that keeps its slot while it is away misses writes.
         for (role, position) in vacant {

@@ -108,7 +108,7 @@ impl DiskTimeLedger {
         }
     }
 
-    fn accrue_until(&mut self, now: Instant) {
+    fn accrue_background_credit_until(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         let mut used = 0.0;
         if self.background.in_flight_cost() > 0.0 {
@@ -129,12 +129,12 @@ impl DiskTimeLedger {
     }
 
     pub fn start_client_io(&mut self, io: DiskIo, now: Instant) {
-        self.accrue_until(now);
+        self.accrue_background_credit_until(now);
         self.clients.start_io(io);
     }
 
     pub fn finish_client_io(&mut self, io: DiskIo, started: Instant, now: Instant) {
-        self.accrue_until(now);
+        self.accrue_background_credit_until(now);
         let cost = self.clients.finish_io(io, started, now);
         if self.background.in_flight_cost() > 0.0 {
             self.clients.completed_bytes += cost;
@@ -144,7 +144,7 @@ impl DiskTimeLedger {
 
     /// Records that an operation of `priority` is waiting.
     pub fn record_waiting(&mut self, priority: IoPriority, now: Instant) {
-        self.accrue_until(now);
+        self.accrue_background_credit_until(now);
         if priority >= self.priority.0 || now > self.priority.1 + LOAD_WINDOW {
             self.priority = (priority, now);
         }
@@ -179,7 +179,7 @@ impl DiskTimeLedger {
     }
 
     pub fn finish_background_io(&mut self, io: DiskIo, started: Instant, now: Instant) {
-        self.accrue_until(now);
+        self.accrue_background_credit_until(now);
         self.background.completed_bytes += self.background.finish_io(io, started, now);
         if matches!(io, DiskIo::Write(_)) {
             self.batch_bytes_left = 0;

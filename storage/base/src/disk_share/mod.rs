@@ -53,24 +53,24 @@ impl DiskScheduler {
     /// Only for background work.
     pub async fn run_io<F: Future>(&self, io: DiskIo, work: impl FnOnce() -> F) -> Result<F::Output, DiskCongested> {
         let Some(priority) = IoPriority::current() else {
-            let _io_guard = self.start_client_io(io);
+            let _io_guard = self.track_client_io(io);
             return Ok(work().await);
         };
         let scheduled = async {
-            let _io_guard = self.start_background_io(io, priority).await;
+            let _io_guard = self.wait_for_background_io_turn(io, priority).await;
             work().await
         };
         Box::pin(timeout(BACKGROUND_IO_TIMEOUT, scheduled)).await.map_err(|_| DiskCongested)
     }
 
     /// Counts a client's operation as in progress until the result is dropped.
-    pub fn start_client_io(&self, io: DiskIo) -> DiskIoGuard<'_> {
+    pub fn track_client_io(&self, io: DiskIo) -> DiskIoGuard<'_> {
         let started = Instant::now();
         self.ledger.lock().start_client_io(io, started);
         DiskIoGuard { scheduler: self, io, started, is_background: false }
     }
 
-    async fn start_background_io(&self, io: DiskIo, priority: IoPriority) -> DiskIoGuard<'_> {
+    async fn wait_for_background_io_turn(&self, io: DiskIo, priority: IoPriority) -> DiskIoGuard<'_> {
         self.ledger.lock().record_waiting(priority, Instant::now());
         let _next_low = if priority == IoPriority::Low { Some(self.low_priority_queue.lock().await) } else { None };
         let _next = self.queue.lock().await;

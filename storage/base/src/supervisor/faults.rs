@@ -24,7 +24,7 @@ pub fn inject_fault(task: &str, fault: TaskFault) {
 }
 
 /// Takes the next fault for `task`, and panics if that is the fault.
-pub(super) fn apply_pending_fault(task: &str) -> Option<TaskFault> {
+pub(super) fn take_injected_fault_or_panic(task: &str) -> Option<TaskFault> {
     if !IS_IN_USE.load(Ordering::Acquire) {
         return None;
     }

@@ -92,7 +92,7 @@ impl SupervisedTask<RestartTask> {
         S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        run_with_restarts(self.0, Box::new(move || Box::pin(task(state.clone()))))
+        run_restarting_on_panic(self.0, Box::new(move || Box::pin(task(state.clone()))))
     }
 
     /// Like [`Self::run`], on a Tokio task of its own.
@@ -183,7 +183,7 @@ fn set_thread_busy(is_busy: bool) {
     CURRENT_THREAD.with_borrow(|current| {
         let Some(registration) = current else { return };
         registration.record_progress(is_busy);
-        if faults::apply_pending_fault(registration.name()) == Some(TaskFault::Stall) {
+        if faults::take_injected_fault_or_panic(registration.name()) == Some(TaskFault::Stall) {
             registration.record_progress(true);
             loop {
                 std::thread::park();
@@ -220,7 +220,7 @@ fn spawn_thread(
 }
 
 #[inline(never)]
-fn run_with_restarts(
+fn run_restarting_on_panic(
     declaration: TaskDeclaration,
     mut create_task: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
 ) -> BoxFuture<'static, ()> {
@@ -230,7 +230,8 @@ fn run_with_restarts(
         loop {
             let started = Instant::now();
             let create_task = &mut create_task;
-            let Err(panicked) = poll_supervised(&registration, Box::pin(async move { create_task().await })).await
+            let Err(panicked) =
+                run_task_catching_panic(&registration, Box::pin(async move { create_task().await })).await
             else {
                 return;
             };
@@ -245,11 +246,14 @@ fn run_with_restarts(
 
 #[inline(never)]
 fn run_once(declaration: TaskDeclaration, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), TaskPanic>> {
-    Box::pin(async move { poll_supervised(&TaskRegistration::new(declaration, None), task).await })
+    Box::pin(async move { run_task_catching_panic(&TaskRegistration::new(declaration, None), task).await })
 }
 
 /// Polls `task` to its end, and records each poll.
-async fn poll_supervised(registration: &TaskRegistration, mut task: BoxFuture<'_, ()>) -> Result<(), TaskPanic> {
+async fn run_task_catching_panic(
+    registration: &TaskRegistration,
+    mut task: BoxFuture<'_, ()>,
+) -> Result<(), TaskPanic> {
     let mut is_stalled = false;
     let supervised = poll_fn(|context| {
         if is_stalled {
@@ -258,7 +262,7 @@ async fn poll_supervised(registration: &TaskRegistration, mut task: BoxFuture<'_
         registration.set_waker(context.waker());
         registration.record_progress(true);
         let poll_result = catch_unwind(AssertUnwindSafe(|| {
-            is_stalled = faults::apply_pending_fault(registration.name()) == Some(TaskFault::Stall);
+            is_stalled = faults::take_injected_fault_or_panic(registration.name()) == Some(TaskFault::Stall);
             if is_stalled { Poll::Pending } else { task.as_mut().poll(context) }
         }));
         registration.record_progress(false);

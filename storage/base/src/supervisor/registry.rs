@@ -119,11 +119,11 @@ impl Drop for TaskRegistration {
 
 /// Returns this process's tasks that are stuck or keep panicking, at most one for each name and disk.
 pub fn task_problems() -> Vec<TaskProblem> {
-    task_problems_after(0)
+    task_problems_if_idle_for(0)
 }
 
 /// Returns the problems that there will be if no task runs for `seconds`.
-pub(super) fn task_problems_after(seconds: u64) -> Vec<TaskProblem> {
+pub(super) fn task_problems_if_idle_for(seconds: u64) -> Vec<TaskProblem> {
     let now = NOW_SECONDS.load(Relaxed) + seconds;
     let mut problems: Vec<_> = RUNNING_TASKS.lock().values().filter_map(|entry| entry.problem_at(now)).collect();
     problems.sort_by(|left, right| (&left.task, &left.disk).cmp(&(&right.task, &right.disk)));

@@ -11,7 +11,7 @@ fn declare_task<OnPanic>(name: &'static str, max_idle_seconds: Option<u64>) -> S
 }
 
 fn problem_after(name: &str, seconds: u64) -> Option<TaskProblem> {
-    registry::task_problems_after(seconds).into_iter().find(|problem| problem.task == name)
+    registry::task_problems_if_idle_for(seconds).into_iter().find(|problem| problem.task == name)
 }
 
 #[tokio::test(start_paused = true)]

@@ -90,7 +90,7 @@ impl DataLayout {
     #[inline]
     pub fn form_for(&self, stored_len: u32) -> StorageForm {
         self.scheme()
-            .filter(|scheme| scheme.applies_to_len(stored_len))
+            .filter(|scheme| scheme.is_long_enough_to_shard(stored_len))
             .map_or(StorageForm::Copies, StorageForm::Shards)
     }
 

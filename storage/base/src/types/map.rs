@@ -185,7 +185,7 @@ impl ClusterMap {
 
     /// Whether the cluster has three or more nodes, so that new data must reach two, but disks that are out leave fewer
     /// than two that accept chunks. Nodes that are draining or removed do not count.
-    pub fn lacks_second_node(&self) -> bool {
+    pub fn outages_leave_under_two_nodes(&self) -> bool {
         self.count_nodes_up_to_three(&[DiskState::Active]) < 2
             && self.count_nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2
     }
@@ -201,8 +201,8 @@ impl ClusterMap {
 
     /// Whether `disk` must keep pieces that are assigned elsewhere, because it is out and they would otherwise end up on
     /// a single node.
-    pub fn pins_pieces_on(&self, disk: DiskId) -> bool {
-        self.lacks_second_node() && self.disk(disk).is_some_and(|entry| entry.state == DiskState::Out)
+    pub fn out_disk_must_keep_pieces(&self, disk: DiskId) -> bool {
+        self.outages_leave_under_two_nodes() && self.disk(disk).is_some_and(|entry| entry.state == DiskState::Out)
     }
 
     /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no

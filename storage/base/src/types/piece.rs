@@ -68,7 +68,7 @@ impl ErasureScheme {
 
     /// Whether a chunk of `stored_len` bytes (after encryption) is coded. Shorter chunks stay copies.
     #[inline]
-    pub fn applies_to_len(self, stored_len: u32) -> bool {
+    pub fn is_long_enough_to_shard(self, stored_len: u32) -> bool {
         stored_len as usize >= self.data_shards() * MIN_SHARD_LEN
     }
 

@@ -145,7 +145,7 @@ impl ChunkIndexEntry {
 
 impl ChunkIndex {
     /// Opens the index, or creates an empty one.
-    pub fn open(path: &Path, options: &crate::ChunkStoreOptions) -> Result<Self, ChunkError> {
+    pub fn open_or_create(path: &Path, options: &crate::ChunkStoreOptions) -> Result<Self, ChunkError> {
         let mut settings = database_options(options);
         if ballast::free_bytes(path).is_ok_and(|free| free < options.reserve_bytes / 2) {
             settings = settings.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS)?;
@@ -455,7 +455,7 @@ mod tests {
     #[test]
     fn listing_resumes_after_a_chunk_and_stops_at_the_last() {
         let dir = tempfile::tempdir().unwrap();
-        let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+        let index = ChunkIndex::open_or_create(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
         let mut ids: Vec<ChunkId> =
             (0..10u32).map(|i| ChunkId::from_content(GroupId(i % 2), &i.to_le_bytes())).collect();
         ids.sort();

@@ -80,7 +80,7 @@ fn count_skipped_tombstones(index: &ChunkIndex, len: usize) -> u64 {
 #[test]
 fn reads_skip_no_tombstones_after_little_or_much_churn() {
     let dir = tempfile::tempdir().unwrap();
-    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+    let index = ChunkIndex::open_or_create(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
     set_queued(&index, 0..10, true);
     for first in (10..11_000).step_by(10) {
         set_queued(&index, first..first + 10, true);
@@ -92,7 +92,7 @@ fn reads_skip_no_tombstones_after_little_or_much_churn() {
 #[test]
 fn the_tombstones_of_a_backlog_are_skipped_only_once() {
     let dir = tempfile::tempdir().unwrap();
-    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+    let index = ChunkIndex::open_or_create(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
     set_queued(&index, 0..1000, true);
     assert_eq!(count_skipped_tombstones(&index, 256), 0);
     set_queued(&index, 10..1000, false);
@@ -100,7 +100,7 @@ fn the_tombstones_of_a_backlog_are_skipped_only_once() {
     assert_eq!(count_skipped_tombstones(&index, 10), 0);
 
     drop(index);
-    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+    let index = ChunkIndex::open_or_create(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
     count_skipped_tombstones(&index, 10);
     assert_eq!(count_skipped_tombstones(&index, 10), 0);
 }

@@ -12,7 +12,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
-use super::counter::subtract_or_zero;
+use super::counter::subtract_or_report_underflow;
 use super::ledger::{HeldContent, HoldChange};
 use super::objects::NewVersionFields;
 use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
@@ -24,7 +24,7 @@ use crate::stored::{self, VersionHead};
 
 impl CommandApplier<'_> {
     /// Applies `Command::SetAnnotation`: sets or deletes one annotation of a version.
-    pub(super) fn set_annotation(&mut self, command: &SetAnnotation) -> ApplyResult<CommandOutcome> {
+    pub(super) fn set_or_delete_annotation(&mut self, command: &SetAnnotation) -> ApplyResult<CommandOutcome> {
         let SetAnnotation { bucket, key, version, while_current, name, content, bypass } = command;
         let object = ObjectRef::new(*bucket, key.as_str());
         self.require_live_bucket(*bucket)?;
@@ -34,7 +34,7 @@ impl CommandApplier<'_> {
         let (db_key, mut record) = loaded.ok_or(Rejection::SourceChanged)?;
         let mut set = AnnotationSet::from_attributes(&record.attributes).unwrap_or(self.new_annotation_set());
         let old: Option<VersionHead> = self.overlay.load(&self.keys.annotation(set.id, name))?;
-        let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        let lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
         if old.is_some() && !lock.allows_delete(self.state.expiry_time_ms(), *bypass) {
             return Err(Rejection::Locked.into());
         }
@@ -47,25 +47,25 @@ impl CommandApplier<'_> {
             if self.is_in_ledger(object)? {
                 // A set that has another holder is copied, and both count.
                 let is_saved = db_key.cf == MetaCf::Current && self.would_save_to_history(object)?;
-                let freed = self.bytes_freed_by(object, HeldContent::for_annotations(set), is_saved)?;
+                let freed = self.bytes_freed_if_released(object, HeldContent::for_annotations(set), is_saved)?;
                 add_saturating(&mut added, set.bytes.saturating_sub(freed));
             }
-            self.check_quota_for_part(*bucket, added, old.as_ref().map_or(0, |old| old.size))?;
+            self.check_quota_for_byte_change(*bucket, added, old.as_ref().map_or(0, |old| old.size))?;
         }
 
         self.save_history_before_change(object, &db_key)?;
-        self.account_for_content(object, HoldChange::Release, HeldContent::for_annotations(set))?;
-        set.id = self.unshare_annotations(set.id)?;
+        self.adjust_usage_and_ledger(object, HoldChange::Release, HeldContent::for_annotations(set))?;
+        set.id = self.copy_annotations_if_shared(set.id)?;
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release_body(&old.body)?;
-            set.count = subtract_or_zero(set.count, 1);
+            set.count = subtract_or_report_underflow(set.count, 1);
             subtract_saturating(&mut set.bytes, old.size);
         }
         if let Some(content) = content {
             self.add_annotation(&mut set, record.owner, name, content)?;
         }
-        self.account_for_content(object, HoldChange::Hold, HeldContent::for_annotations(set))?;
+        self.adjust_usage_and_ledger(object, HoldChange::Hold, HeldContent::for_annotations(set))?;
         record
             .attributes
             .set_label(VersionLabel::Annotations, AnnotationSet { changed: self.log_position, ..set }.encode());
@@ -103,7 +103,7 @@ impl CommandApplier<'_> {
             for (name, content) in annotations {
                 self.add_annotation(&mut set, *owner, name, content)?;
             }
-            self.account_for_content(target, HoldChange::Hold, HeldContent::for_annotations(set))?;
+            self.adjust_usage_and_ledger(target, HoldChange::Hold, HeldContent::for_annotations(set))?;
             record.attributes.set_label(VersionLabel::Annotations, set.encode());
             self.overlay.put(self.current_version_key(target), &**record)?;
         }
@@ -116,7 +116,7 @@ impl CommandApplier<'_> {
         let dead_sets = self.keys.all_dead_annotations();
         for (key, value) in self.overlay.scan(&dead_sets, *remaining as usize)? {
             let set: VersionId = stored::decode(&value, &key)?;
-            let set_range = self.keys.annotations_with_prefix(set, "");
+            let set_range = self.keys.annotation_prefix_range(set, "");
             for (key, value) in self.overlay.scan(&set_range, *remaining as usize)? {
                 let annotation: VersionHead = stored::decode(&value, &key)?;
                 self.release_body(&annotation.body)?;

@@ -41,7 +41,7 @@ impl CommandApplier<'_> {
         append: AppendArgs<'_>,
     ) -> ApplyResult<CommandOutcome> {
         let AppendArgs { version, rechunked_body, size, body, manifest, .. } = append;
-        require_valid(are_valid_parts(manifest, [Some(body), rechunked_body]))?;
+        require_valid(has_distinct_ids_and_no_inline(manifest, [Some(body), rechunked_body]))?;
         self.check_body(body, size)?;
         let versioning = self.require_live_bucket(object.bucket)?;
         // Appending works in place, and a versioned bucket must preserve the old version.
@@ -76,7 +76,7 @@ impl CommandApplier<'_> {
         match extended_id {
             Some(id) if self.is_in_ledger(object)? => self.extend_ledger(object.bucket, id, &new_part.body)?,
             Some(_) => {}
-            None => self.account_for_content(object, HoldChange::Release, HeldContent::for_record(&record))?,
+            None => self.adjust_usage_and_ledger(object, HoldChange::Release, HeldContent::for_record(&record))?,
         }
         let id = match parts {
             Some((id, header)) if header.holders == 1 => {
@@ -84,7 +84,7 @@ impl CommandApplier<'_> {
                 id
             }
             Some((id, header)) => {
-                let mut entries = self.share_parts(id, &header)?;
+                let mut entries = self.load_parts_and_add_references(id, &header)?;
                 let number = entries.last().map_or(1, |last| last.number.saturating_add(1));
                 entries.push(PartEntry { number, ..new_part });
                 self.release_body(&record.body)?;
@@ -115,23 +115,26 @@ impl CommandApplier<'_> {
         self.overlay.put(db_key, &record)?;
         match extended_id {
             Some(_) => self.adjust_usage(object, add_saturating, UsageAmount::from_bytes(size))?,
-            None => self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?,
+            None => self.adjust_usage_and_ledger(object, HoldChange::Hold, HeldContent::for_record(&record))?,
         }
         Ok(CommandOutcome::Version(Box::new(record)))
     }
 
     fn check_quota_for_append(&self, object: ObjectRef<'_>, record: &VersionRecord, size: u64) -> ApplyResult<()> {
         if !self.is_in_ledger(object)? {
-            return self.check_quota_for_part(object.bucket, size, 0);
+            return self.check_quota_for_byte_change(object.bucket, size, 0);
         }
         // An inline body is stored again as chunks. Any other becomes the start of the new body.
         let (added, is_kept) = match record.body {
             StoredBody::Inline(_) => (size.saturating_add(record.size), self.would_save_to_history(object)?),
             _ => (size, true),
         };
-        let freed =
-            self.bytes_freed_by(object, HeldContent { annotations: None, ..HeldContent::for_record(record) }, is_kept)?;
-        self.check_quota_for_part(object.bucket, added, freed)
+        let freed = self.bytes_freed_if_released(
+            object,
+            HeldContent { annotations: None, ..HeldContent::for_record(record) },
+            is_kept,
+        )?;
+        self.check_quota_for_byte_change(object.bucket, added, freed)
     }
 
     /// Returns the manifest of a body that consists of parts.
@@ -169,7 +172,11 @@ impl CommandApplier<'_> {
     }
 
     /// Returns the parts of a shared manifest for use in a new one, adding a reference to each.
-    fn share_parts(&mut self, id: ManifestId, header: &ManifestHeader) -> Result<Vec<PartEntry>, MetaError> {
+    fn load_parts_and_add_references(
+        &mut self,
+        id: ManifestId,
+        header: &ManifestHeader,
+    ) -> Result<Vec<PartEntry>, MetaError> {
         let ManifestKind::Parts { index, .. } = &header.kind else { return Ok(Vec::new()) };
         let mut entries = Vec::new();
         for (_, page_position) in index {
@@ -195,7 +202,7 @@ fn part_count(header: &ManifestHeader) -> Option<usize> {
 }
 
 /// Whether no body is inline and all manifest ids are distinct. Readers of multipart objects expect only chunks.
-fn are_valid_parts(manifest: ManifestId, bodies: [Option<&NewBody>; 2]) -> bool {
+fn has_distinct_ids_and_no_inline(manifest: ManifestId, bodies: [Option<&NewBody>; 2]) -> bool {
     let mut ids = vec![manifest];
     for body in bodies.into_iter().flatten() {
         match body {

@@ -36,20 +36,20 @@ impl CommandApplier<'_> {
         match command {
             BackupCommand::Hold { id, lease_ms, renew } => self.hold_for_backup(*id, *lease_ms, *renew)?,
             BackupCommand::Release { id } => self.release_backup_hold(*id)?,
-            BackupCommand::Complete { id, name } => self.complete_backup(*id, name)?,
+            BackupCommand::Complete { id, name } => self.record_backup_and_release_hold(*id, name)?,
             BackupCommand::RecordDestination { location, name, lost_chunks } => {
-                self.record_destination(*location, name, *lost_chunks)?;
+                self.record_backup_destination(*location, name, *lost_chunks)?;
             }
-            BackupCommand::SetRestore(restore) => self.set_unfinished_restore(restore.as_ref())?,
-            BackupCommand::TrackAwaitedChunks => self.track_awaited_chunks()?,
+            BackupCommand::SetRestore(restore) => self.set_or_clear_unfinished_restore(restore.as_ref())?,
+            BackupCommand::TrackAwaitedChunks => self.enable_awaited_chunk_tracking()?,
             BackupCommand::StopAwaiting { hashes } => {
                 require_valid(hashes.len() <= MAX_CHUNKS_PER_BODY)?;
                 hashes.iter().for_each(|hash| self.stop_awaiting_chunk(hash));
             }
             BackupCommand::ForgetAwaitedChunks => self.forget_awaited_chunks(),
-            BackupCommand::BeginLoad => self.begin_load()?,
-            BackupCommand::Load { frame } => self.load_frame(frame)?,
-            BackupCommand::FinishLoad => self.finish_load()?,
+            BackupCommand::BeginLoad => self.begin_restore_if_group_empty()?,
+            BackupCommand::Load { frame } => self.restore_backup_frame(frame)?,
+            BackupCommand::FinishLoad => self.finish_restoring_group()?,
             BackupCommand::SetModified { bucket, key, version, modified_ms } => {
                 self.set_modified_time(ObjectRef::new(*bucket, key), *version, *modified_ms)?;
             }
@@ -59,7 +59,7 @@ impl CommandApplier<'_> {
 
     /// Whether a running backup forbids the collection of manifests. Removes lapsed holds, so that a clock that goes
     /// back cannot revive one after manifests were collected.
-    pub(super) fn refresh_backup_holds(&mut self) -> Result<bool, MetaError> {
+    pub(super) fn prune_holds_and_check_any_active(&mut self) -> Result<bool, MetaError> {
         let holds = self.active_backup_holds()?;
         let is_held = !holds.is_empty();
         self.put_backup_holds(holds)?;
@@ -104,7 +104,7 @@ impl CommandApplier<'_> {
         self.put_backup_holds(holds)
     }
 
-    fn complete_backup(&mut self, id: u64, name: &str) -> ApplyResult<()> {
+    fn record_backup_and_release_hold(&mut self, id: u64, name: &str) -> ApplyResult<()> {
         require_valid(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
         let last: Option<CompletedBackup> = self.overlay.load(&self.keys.last_backup())?;
         if last.is_some_and(|last| last.id == id) {
@@ -118,7 +118,7 @@ impl CommandApplier<'_> {
         Ok(self.release_backup_hold(id)?)
     }
 
-    fn record_destination(&mut self, location: [u8; 32], name: &str, lost_chunks: u64) -> ApplyResult<()> {
+    fn record_backup_destination(&mut self, location: [u8; 32], name: &str, lost_chunks: u64) -> ApplyResult<()> {
         require_valid(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
         let key = self.keys.backup_destinations();
         let StoredDestinations(mut destinations) = self.overlay.load(&key)?.unwrap_or_default();
@@ -133,7 +133,7 @@ impl CommandApplier<'_> {
         Ok(self.overlay.put(key, &StoredDestinations(destinations))?)
     }
 
-    fn set_unfinished_restore(&mut self, restore: Option<&UnfinishedRestore>) -> ApplyResult<()> {
+    fn set_or_clear_unfinished_restore(&mut self, restore: Option<&UnfinishedRestore>) -> ApplyResult<()> {
         require_valid(self.group == ROOT_GROUP)?;
         let key = self.keys.unfinished_restore();
         let Some(restore) = restore else {
@@ -144,9 +144,9 @@ impl CommandApplier<'_> {
         Ok(self.overlay.put(key, restore)?)
     }
 
-    fn track_awaited_chunks(&mut self) -> ApplyResult<()> {
+    fn enable_awaited_chunk_tracking(&mut self) -> ApplyResult<()> {
         require_valid(self.group != ROOT_GROUP)?;
-        self.overlay.put(self.keys.awaited_tracking_flag(), &PresenceFlag)?;
+        self.overlay.put(self.keys.awaited_tracking_flag_key(), &PresenceFlag)?;
         self.restore_state.tracks_awaited_chunks = true;
         Ok(())
     }
@@ -170,13 +170,13 @@ impl CommandApplier<'_> {
     fn forget_awaited_chunks(&mut self) {
         if std::mem::take(&mut self.restore_state.tracks_awaited_chunks) {
             self.overlay.delete_range(self.keys.awaited_chunks());
-            self.overlay.delete(self.keys.awaited_tracking_flag());
+            self.overlay.delete(self.keys.awaited_tracking_flag_key());
         }
     }
 
     /// Rejects a command that could read or change a partly loaded state. Garbage collection, for one, would take a
     /// record that is not loaded yet for corruption.
-    pub(super) fn check_not_loading(&self, command: &Command) -> Result<(), Rejection> {
+    pub(super) fn reject_if_blocked_by_restore(&self, command: &Command) -> Result<(), Rejection> {
         if !self.restore_state.is_loading {
             return Ok(());
         }
@@ -194,7 +194,7 @@ impl CommandApplier<'_> {
         if is_allowed { Ok(()) } else { Err(Rejection::InUse) }
     }
 
-    fn begin_load(&mut self) -> ApplyResult<()> {
+    fn begin_restore_if_group_empty(&mut self) -> ApplyResult<()> {
         if self.restore_state.is_loading {
             return Ok(());
         }
@@ -217,7 +217,7 @@ impl CommandApplier<'_> {
         Ok(self.overlay.load(&self.keys.load_progress_key())?.ok_or(Rejection::InUse)?)
     }
 
-    fn load_frame(&mut self, bytes: &Bytes) -> ApplyResult<()> {
+    fn restore_backup_frame(&mut self, bytes: &Bytes) -> ApplyResult<()> {
         let mut progress = self.current_load_progress()?;
         if progress.is_finished {
             return Err(Rejection::InUse.into());
@@ -235,7 +235,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::PreconditionFailed.into());
         }
         match frame.content {
-            FrameContent::Records(records) => self.load_records(records)?,
+            FrameContent::Records(records) => self.write_backup_records(records)?,
             FrameContent::End(end) => {
                 require_valid(end.decode_state().is_ok() && next_version_base(&end).is_some())?;
                 progress.end = Some(end);
@@ -245,7 +245,7 @@ impl CommandApplier<'_> {
         Ok(self.overlay.put(self.keys.load_progress_key(), &progress)?)
     }
 
-    fn load_records(&mut self, records: Vec<BackupRecord>) -> ApplyResult<()> {
+    fn write_backup_records(&mut self, records: Vec<BackupRecord>) -> ApplyResult<()> {
         let check = |(tag, suffix, value): BackupRecord| {
             let cf = MetaCf::from_tag(tag).filter(|cf| belongs_in_backup(*cf, &suffix) && !value.is_empty())?;
             Some((self.keys.with_suffix(cf, &suffix), VerbatimValue(value)))
@@ -264,7 +264,7 @@ impl CommandApplier<'_> {
         Ok(())
     }
 
-    fn finish_load(&mut self) -> ApplyResult<()> {
+    fn finish_restoring_group(&mut self) -> ApplyResult<()> {
         let progress = self.current_load_progress()?;
         if progress.is_finished {
             return Ok(());
@@ -287,7 +287,7 @@ impl CommandApplier<'_> {
             self.restore_state.version_base = version_base;
         }
         self.restore_state.is_loading = false;
-        self.add_missing_ledgers()?;
+        self.recount_buckets_without_ledger()?;
         Ok(self.overlay.put(
             self.keys.load_progress_key(),
             &LoadProgress { chain: progress.chain, end: None, is_finished: true },
@@ -302,7 +302,8 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<()> {
         require_valid(self.group != ROOT_GROUP && modified_ms <= self.timestamp_ms.saturating_add(MAX_CLOCK_SKEW_MS))?;
         self.require_live_bucket(object.bucket)?;
-        let db_key = versions::find_version_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?;
+        let db_key =
+            versions::candidate_version_db_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?;
         let db_key = db_key.ok_or(Rejection::NoSuchKey)?;
         let record: VersionRecord = self.overlay.load(&db_key)?.ok_or(Rejection::NoSuchKey)?;
         Ok(self.overlay.put(db_key, &VersionRecord { modified_ms, ..record })?)

@@ -60,9 +60,9 @@ impl CommandApplier<'_> {
                 Ok(StoredBody::Inline(*id))
             }
             NewBody::Chunks { id, chunks, .. } => {
-                self.write_chunk_list(*id, chunks)?;
+                self.write_chunk_pages_and_references(*id, chunks)?;
                 self.write_new_manifest_header(*id, &ManifestHeader::new(size, ManifestKind::Chunks))?;
-                self.queue_missing_pieces(body)?;
+                self.queue_repairs_or_pending_write(body)?;
                 self.stop_awaiting_written_chunks(body);
                 Ok(StoredBody::Manifest(*id))
             }
@@ -70,7 +70,7 @@ impl CommandApplier<'_> {
     }
 
     /// Queues the chunks of `body` for repair that an assigned disk has not acknowledged, or records a pending write.
-    pub(super) fn queue_missing_pieces(&mut self, body: &NewBody) -> Result<(), MetaError> {
+    pub(super) fn queue_repairs_or_pending_write(&mut self, body: &NewBody) -> Result<(), MetaError> {
         let NewBody::Chunks { id, chunks, disks, acknowledged, homes, is_pending, .. } = body else { return Ok(()) };
         if *is_pending && let ([chunk], [acknowledged]) = (&chunks[..], &acknowledged[..]) {
             return self.add_pending_write(
@@ -86,7 +86,7 @@ impl CommandApplier<'_> {
         Ok(())
     }
 
-    fn write_chunk_list(&mut self, id: ManifestId, chunks: &[ChunkEntry]) -> Result<(), MetaError> {
+    fn write_chunk_pages_and_references(&mut self, id: ManifestId, chunks: &[ChunkEntry]) -> Result<(), MetaError> {
         for (page_position, page) in manifest::split_into_pages(chunks) {
             self.overlay.put(self.keys.manifest_page(id, page_position), &ChunkPage(page.to_vec()))?;
         }
@@ -136,7 +136,7 @@ impl CommandApplier<'_> {
         match body {
             StoredBody::Empty | StoredBody::DeleteMarker => Ok(()),
             StoredBody::Inline(id) => {
-                if !self.remove_holder(|keys| keys.body_holder_count(*id))? {
+                if !self.remove_holder_if_shared(|keys| keys.body_holder_count_key(*id))? {
                     self.overlay.delete(self.keys.inline_body(*id));
                 }
                 Ok(())
@@ -166,7 +166,7 @@ impl CommandApplier<'_> {
     }
 
     /// Subtracts a garbage-collected manifest from the statistics.
-    pub(super) fn count_manifest_removed(&mut self) {
+    pub(super) fn decrement_manifest_statistics(&mut self) {
         subtract_saturating(&mut self.state.statistics.manifests, 1);
         subtract_saturating(&mut self.state.statistics.garbage_manifests, 1);
     }

@@ -86,7 +86,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::BucketNotEmpty.into());
         }
 
-        let is_retained = self.retain_deleted_bucket(bucket)?;
+        let is_retained = self.retain_for_undelete_if_window(bucket)?;
         let record = BucketRecord { sealed: true, ..record };
         self.put_bucket(bucket, &StoredBucket::Present { record: record.clone(), epoch, versioning })?;
         if !is_retained {
@@ -99,7 +99,7 @@ impl CommandApplier<'_> {
 
     /// Hands a deleted bucket to garbage collection.
     pub(super) fn queue_bucket_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
-        self.overlay.put(self.keys.bucket_to_purge(bucket), &PresenceFlag)?;
+        self.overlay.put(self.keys.bucket_to_purge_key(bucket), &PresenceFlag)?;
         self.put_usage_and_adjust_share(bucket, None)?;
         self.end_schedules_and_window(bucket)
     }
@@ -146,7 +146,7 @@ impl CommandApplier<'_> {
             return Ok(CommandOutcome::Progress { taken: limit, more: true });
         }
         self.put_bucket(bucket, &StoredBucket::Purged)?;
-        self.overlay.delete(self.keys.bucket_to_purge(bucket));
+        self.overlay.delete(self.keys.bucket_to_purge_key(bucket));
         self.overlay.delete(self.keys.upload_count(bucket));
         Ok(CommandOutcome::Progress { taken: limit - remaining + 1, more: false })
     }

@@ -25,20 +25,20 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `Command::StorePart`.
-    pub(super) fn store_part(&mut self, command: &StorePart) -> ApplyResult<CommandOutcome> {
+    pub(super) fn put_part_with_shared_chunks(&mut self, command: &StorePart) -> ApplyResult<CommandOutcome> {
         let StorePart { bucket, key, upload, number, id, size, digests, checksum, head, shared, tail } = command;
         self.require_live_bucket(*bucket)?;
-        let mut chunks = self.check_written_chunks(head)?.to_vec();
+        let mut chunks = self.validate_and_get_written_chunks(head)?.to_vec();
         if let Some(shared) = shared {
             chunks.extend(self.load_shared_chunks(shared, None)?);
         }
-        chunks.extend_from_slice(self.check_written_chunks(tail)?);
+        chunks.extend_from_slice(self.validate_and_get_written_chunks(tail)?);
         let body = self.body_from_checked_chunks(*id, chunks)?;
         let part = PutPartArgs { number: *number, id: *id, size: *size, md5: digests.md5, checksum, body: &body };
 
         let outcome = self.put_part(ObjectRef::new(*bucket, key), *upload, part)?;
         for written in [head, tail] {
-            self.queue_missing_pieces(written)?;
+            self.queue_repairs_or_pending_write(written)?;
             self.stop_awaiting_written_chunks(written);
         }
         let header = ManifestHeader { digests: Some(*digests), ..self.load_manifest_header(*id)? };
@@ -64,7 +64,7 @@ impl CommandApplier<'_> {
     }
 
     /// Returns the chunks that the sender has written, if they may still be committed.
-    fn check_written_chunks<'b>(&self, body: &'b NewBody) -> ApplyResult<&'b [ChunkEntry]> {
+    fn validate_and_get_written_chunks<'b>(&self, body: &'b NewBody) -> ApplyResult<&'b [ChunkEntry]> {
         match body {
             NewBody::Empty => Ok(&[]),
             NewBody::Inline { .. } => Err(Rejection::Invalid.into()),
@@ -76,7 +76,7 @@ impl CommandApplier<'_> {
         }
     }
 
-    /// Returns a body that passes `check_chunks_recently_touched`. Each chunk must come from `load_shared_chunks` or `check_written_chunks`.
+    /// Returns a body that passes `check_chunks_recently_touched`. Each chunk must come from `load_shared_chunks` or `validate_and_get_written_chunks`.
     fn body_from_checked_chunks(&self, id: ManifestId, chunks: Vec<ChunkEntry>) -> ApplyResult<NewBody> {
         let acknowledged = vec![0; chunks.len()];
         let homes = vec![0; chunks.len()];

@@ -9,7 +9,7 @@ static LOGGED_UNDERFLOWS: Mutex<Vec<&Location<'static>>> = Mutex::new(Vec::new()
 
 /// Returns `count - amount`, or zero. An underflow proves that the counter was wrong, so it is reported.
 #[track_caller]
-pub(super) fn subtract_or_zero<T: Copy + Ord + std::ops::Sub<Output = T>>(count: T, amount: T) -> T {
+pub(super) fn subtract_or_report_underflow<T: Copy + Ord + std::ops::Sub<Output = T>>(count: T, amount: T) -> T {
     if amount > count {
         report_underflow(Location::caller());
     }
@@ -18,7 +18,7 @@ pub(super) fn subtract_or_zero<T: Copy + Ord + std::ops::Sub<Output = T>>(count:
 
 #[track_caller]
 pub(super) fn subtract_saturating(count: &mut u64, amount: u64) {
-    *count = subtract_or_zero(*count, amount);
+    *count = subtract_or_report_underflow(*count, amount);
 }
 
 pub(super) fn add_saturating(count: &mut u64, amount: u64) {

@@ -121,10 +121,10 @@ impl CommandApplier<'_> {
                 author: author.clone(),
             };
             for rule in matching_rules {
-                self.queue_event(&rule.target, &event(rule.id.clone()))?;
+                self.queue_event_and_trim_oldest(&rule.target, &event(rule.id.clone()))?;
             }
             if let Some(feed) = &mut feed {
-                self.add_to_feed(feed, &event(String::new()))?;
+                self.append_to_feed_and_trim(feed, &event(String::new()))?;
             }
         }
         Ok(())
@@ -242,7 +242,7 @@ impl CommandApplier<'_> {
         Ok(changes)
     }
 
-    fn queue_event(&mut self, target: &str, event: &BucketEvent) -> Result<(), MetaError> {
+    fn queue_event_and_trim_oldest(&mut self, target: &str, event: &BucketEvent) -> Result<(), MetaError> {
         let db_key = self.keys.event_queue(target);
         let mut queue: EventQueue = self.overlay.load(&db_key)?.unwrap_or_default();
         self.overlay.put(self.keys.event(target, queue.next), event)?;
@@ -287,7 +287,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `Command::RemoveEvents`.
-    pub(super) fn remove_events(&mut self, removal: &RemoveEvents) -> ApplyResult<CommandOutcome> {
+    pub(super) fn lease_queue_and_remove_events(&mut self, removal: &RemoveEvents) -> ApplyResult<CommandOutcome> {
         let RemoveEvents { target, server, delivered, refused } = removal;
         require_valid((delivered.len() + refused.len()) as u64 <= MAX_REMOVED_PER_COMMAND)?;
         let db_key = self.keys.event_queue(target);

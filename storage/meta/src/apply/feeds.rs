@@ -39,7 +39,11 @@ impl CommandApplier<'_> {
         Ok(self.overlay.load(&self.keys.feed(bucket))?.filter(|feed| self.is_feed_leased(feed)))
     }
 
-    pub(super) fn add_to_feed(&mut self, feed: &mut EventFeed, event: &BucketEvent) -> Result<(), MetaError> {
+    pub(super) fn append_to_feed_and_trim(
+        &mut self,
+        feed: &mut EventFeed,
+        event: &BucketEvent,
+    ) -> Result<(), MetaError> {
         self.overlay.put(self.keys.feed_event(feed.bucket, feed.next), event)?;
         add_saturating(&mut feed.next, 1);
         if feed.next.saturating_sub(feed.first) > MAX_FEED_EVENTS {
@@ -84,7 +88,11 @@ impl CommandApplier<'_> {
     /// so no write bypasses a new feed: a command that was sent without an author, and so would emit no event, is
     /// rejected, and the gateway reloads the settings.
     fn set_listened(&mut self, bucket: BucketId, is_listened: bool) -> Result<bool, MetaError> {
-        match self.set_bucket_setting(bucket, BucketSetting::Listened, is_listened.then(bytes::Bytes::new).as_ref()) {
+        match self.set_or_remove_bucket_setting(
+            bucket,
+            BucketSetting::Listened,
+            is_listened.then(bytes::Bytes::new).as_ref(),
+        ) {
             Ok(_) => Ok(true),
             Err(ApplyFailure::Rejected(_)) => Ok(false),
             Err(ApplyFailure::Fatal(error)) => Err(error),

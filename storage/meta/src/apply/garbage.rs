@@ -56,12 +56,12 @@ impl CommandApplier<'_> {
 
     /// Applies `Command::CollectGarbage`: removes up to `limit` expired records, and continues counting the contents of
     /// buckets that have a new quota.
-    pub(super) fn collect_garbage(&mut self, limit: u32, grace_ms: u64) -> ApplyResult<CommandOutcome> {
+    pub(super) fn run_gc_and_upkeep_step(&mut self, limit: u32, grace_ms: u64) -> ApplyResult<CommandOutcome> {
         let limit = limit.max(1);
         let mut remaining = limit;
         let more_history =
             self.expire_retained_buckets(&mut remaining)? | self.run_schedules_and_prune_history(&mut remaining)?;
-        let is_held = self.refresh_backup_holds()?;
+        let is_held = self.prune_holds_and_check_any_active()?;
         let more_annotations = self.purge_dead_annotations(&mut remaining)?;
         let more_manifests = match self.state.time_ms.checked_sub(grace_ms) {
             Some(horizon) if !is_held && self.state.redated_ms <= horizon => {
@@ -111,7 +111,7 @@ impl CommandApplier<'_> {
                 if !has_postponed {
                     self.state.garbage_from_ms = since_ms;
                 }
-                if self.postpone_if_held(since_ms, ManifestId(id))? {
+                if self.consume_read_hold_and_postpone(since_ms, ManifestId(id))? {
                     (has_postponed, *remaining) = (true, *remaining - 1);
                     continue;
                 }
@@ -131,7 +131,7 @@ impl CommandApplier<'_> {
     }
 
     /// Moves a queued manifest to the time of its last hold, if that is later than `since_ms`. Returns whether it did.
-    fn postpone_if_held(&mut self, since_ms: UnixMillis, id: ManifestId) -> Result<bool, MetaError> {
+    fn consume_read_hold_and_postpone(&mut self, since_ms: UnixMillis, id: ManifestId) -> Result<bool, MetaError> {
         let Some(ReadHold(held_ms)) = self.overlay.load(&self.keys.read_hold_key(id))? else { return Ok(false) };
         self.overlay.delete(self.keys.read_hold_key(id));
         let held_ms = held_ms.min(self.state.time_ms);
@@ -182,7 +182,7 @@ impl CommandApplier<'_> {
         if is_gone {
             self.overlay.delete(self.keys.manifest_header_key(id));
             self.overlay.delete(self.keys.garbage_entry(since_ms, id));
-            self.count_manifest_removed();
+            self.decrement_manifest_statistics();
         }
         Ok(matches!(kind, ManifestKind::Parts { .. }))
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
-use super::counter::subtract_or_zero;
+use super::counter::subtract_or_report_underflow;
 use super::{CommandApplier, add_saturating};
 use crate::error::MetaError;
 use crate::object_ref::ObjectRef;
@@ -97,7 +97,7 @@ impl CommandApplier<'_> {
         let mut ledger = LedgerPlanner { applier: self, object, delta: LedgerDelta::default() };
         for (change, content) in changes {
             match has_ledger {
-                true => ledger.apply_change(*change, content)?,
+                true => ledger.plan_hold_change(*change, content)?,
                 false => ledger.delta.count_bytes(*change, content.total_bytes()),
             }
         }
@@ -178,22 +178,22 @@ struct LedgerPlanner<'a, 'db> {
 }
 
 impl LedgerPlanner<'_, '_> {
-    fn apply_change(&mut self, change: HoldChange, content: &HeldContent<'_>) -> Result<(), MetaError> {
+    fn plan_hold_change(&mut self, change: HoldChange, content: &HeldContent<'_>) -> Result<(), MetaError> {
         let keys = self.applier.keys;
         let ObjectRef { bucket, key } = self.object;
         if let Some(set) = content.annotations.filter(|set| set.bytes > 0)
-            && self.adjust_holders(keys.ledger_annotation_set(bucket, set.id), change)?
+            && self.adjust_holders(keys.ledger_annotation_set_key(bucket, set.id), change)?
         {
             self.delta.count_bytes(change, set.bytes);
         }
         let counts_in_full = match *content.body {
             StoredBody::Inline(id) => self.adjust_holders(keys.ledger_inline(bucket, id), change)?,
             StoredBody::Manifest(id) if content.size > 0 => {
-                self.apply_change_to_parts(change, id, content.size)?;
+                self.plan_hold_change_for_parts(change, id, content.size)?;
                 // A copy: this is the key's only version of the manifest, and another key has one too.
                 content.is_object
-                    && self.adjust_holders(keys.ledger_version_count(bucket, id, key), change)?
-                    && !self.adjust_holders(keys.ledger_key_count(bucket, id), change)?
+                    && self.adjust_holders(keys.ledger_version_count_key(bucket, id, key), change)?
+                    && !self.adjust_holders(keys.ledger_key_count_db_key(bucket, id), change)?
             }
             StoredBody::Manifest(_) | StoredBody::Empty | StoredBody::DeleteMarker => false,
         };
@@ -203,7 +203,7 @@ impl LedgerPlanner<'_, '_> {
         Ok(())
     }
 
-    fn apply_change_to_parts(&mut self, change: HoldChange, id: ManifestId, size: u64) -> Result<(), MetaError> {
+    fn plan_hold_change_for_parts(&mut self, change: HoldChange, id: ManifestId, size: u64) -> Result<(), MetaError> {
         let applier = self.applier;
         let Some((first, _)) = applier.iter_manifest_parts(id, false)?.next().transpose()? else { return Ok(()) };
         let root = self.entry_mut(self.part_key(first))?;
@@ -240,7 +240,7 @@ impl LedgerPlanner<'_, '_> {
         let before = entry.holders;
         entry.holders = match change {
             HoldChange::Hold => before.saturating_add(1),
-            HoldChange::Release => subtract_or_zero(before, 1),
+            HoldChange::Release => subtract_or_report_underflow(before, 1),
         };
         Ok(before == 0 || entry.holders == 0)
     }

@@ -12,7 +12,7 @@ impl CommandApplier<'_> {
     pub(super) fn raise_level(&mut self, level: ClusterLevel) -> ApplyResult<CommandOutcome> {
         if level > self.committed_level()? {
             self.overlay.put(self.keys.cluster_level(), &level)?;
-            self.add_missing_ledgers()?;
+            self.recount_buckets_without_ledger()?;
         }
         Ok(CommandOutcome::Done)
     }

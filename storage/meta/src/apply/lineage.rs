@@ -39,7 +39,9 @@ impl<'a> CommandApplier<'a> {
         arrival: &ReplicaArrival,
     ) -> Result<VersionPosition, MetaError> {
         let lineage = arrival.lineage.filter(|_| versioning == Versioning::Enabled);
-        lineage.map_or(Ok(VersionPosition::Newest), |lineage| self.key_versions(object).find_position(&lineage))
+        lineage.map_or(Ok(VersionPosition::Newest), |lineage| {
+            self.key_versions(object).find_existing_or_insert_position(&lineage)
+        })
     }
 
     /// Gives a new version the time and the lineage of its original.
@@ -49,13 +51,13 @@ impl<'a> CommandApplier<'a> {
             // The revisions must describe the values that are stored here, whatever the sender left out.
             let tags = LabelRevision::for_tags(lineage.tags.time_ms(), &record.attributes);
             let legal_hold = LabelRevision::for_legal_hold(lineage.legal_hold.time_ms(), &record.attributes);
-            Lineage { tags, legal_hold, ..lineage }.write_to_record(record);
+            Lineage { tags, legal_hold, ..lineage }.set_as_label_on(record);
         }
     }
 
     /// Makes sure that the stamp of a version that is about to become the newest is the latest of its key. It is not if
     /// the key's newest version came from a clock that is ahead.
-    pub(super) fn ensure_newest_stamp(
+    pub(super) fn bump_stamp_past_newest_version(
         &self,
         object: ObjectRef<'_>,
         versioning: Versioning,
@@ -72,13 +74,13 @@ impl<'a> CommandApplier<'a> {
                 stamp: VersionStamp { time_ms: covered_stamp.time_ms.saturating_add(1), ..lineage.stamp },
                 ..lineage
             }
-            .write_to_record(record);
+            .set_as_label_on(record);
         }
         Ok(())
     }
 
     /// Records that `field` of a version has just changed: here, or at another site at `changed_ms`.
-    pub(super) fn record_revision(
+    pub(super) fn stamp_field_change_in_lineage(
         &self,
         record: &mut VersionRecord,
         field: ReplicatedField,
@@ -96,7 +98,7 @@ impl<'a> CommandApplier<'a> {
             }
             ReplicatedField::Retention => lineage.retention_changed = true,
         }
-        lineage.write_to_record(record);
+        lineage.set_as_label_on(record);
     }
 }
 
@@ -104,5 +106,5 @@ impl<'a> CommandApplier<'a> {
 pub(super) fn restamp_after(record: &mut VersionRecord, stamp: VersionStamp, provenance: StampProvenance) {
     let lineage = Lineage::from_record(record);
     record.attributes.clear_replication();
-    Lineage { stamp: stamp.successor(lineage.stamp.digest), site: None, provenance, ..lineage }.write_to_record(record);
+    Lineage { stamp: stamp.successor(lineage.stamp.digest), site: None, provenance, ..lineage }.set_as_label_on(record);
 }

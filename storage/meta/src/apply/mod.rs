@@ -111,29 +111,32 @@ impl<'a> CommandApplier<'a> {
         log_index: u64,
         batch: &CommandBatch,
     ) -> Result<Vec<Result<CommandOutcome, Rejection>>, MetaError> {
-        self.change_time_and_clamp_rounds(|applier| applier.advance_time(batch.stamped_ms))?;
+        self.change_time_and_clamp_rounds(|applier| applier.update_time_from_log_stamp(batch.stamped_ms))?;
         self.delete_expired_results();
         let mut results = Vec::with_capacity(batch.envelopes.len());
         for (position, envelope) in (0..).zip(&batch.envelopes) {
             self.log_position =
                 VersionId { log_index: log_index.saturating_add(self.restore_state.version_base), position };
-            results.push(self.apply_envelope(envelope)?);
+            results.push(self.apply_once_and_store_result(envelope)?);
         }
         Ok(results)
     }
 
-    fn apply_envelope(&mut self, envelope: &CommandEnvelope) -> Result<Result<CommandOutcome, Rejection>, MetaError> {
+    fn apply_once_and_store_result(
+        &mut self,
+        envelope: &CommandEnvelope,
+    ) -> Result<Result<CommandOutcome, Rejection>, MetaError> {
         if self.skipped_positions.contains(&self.log_position) {
             return Ok(Err(Rejection::Damaged));
         }
-        if let Some(stored_result) = self.load_stored_result(envelope.operation)? {
+        if let Some(stored_result) = self.stored_result_or_too_old(envelope.operation)? {
             return Ok(stored_result);
         }
         let delete_run = self.plan_delete_run(&envelope.command)?;
         let epoch_check = self.check_settings_epochs(&envelope.judged);
-        let result = match epoch_check.and_then(|()| self.apply_and_replicate(envelope)) {
+        let result = match epoch_check.and_then(|()| self.apply_and_queue_replication(envelope)) {
             Ok(outcome) => {
-                self.store_delete_run(delete_run)?;
+                self.put_or_clear_delete_run(delete_run)?;
                 if let Some(author) = &envelope.author {
                     self.emit_events(&envelope.command, &outcome, author)?;
                 }
@@ -147,7 +150,7 @@ impl<'a> CommandApplier<'a> {
 
     fn apply_command(&mut self, command: &Command) -> ApplyResult<CommandOutcome> {
         self.require_committed_level(command.required_level())?;
-        self.check_not_loading(command)?;
+        self.reject_if_blocked_by_restore(command)?;
         let is_root_group = self.group == ROOT_GROUP;
         match command {
             Command::Nothing => Ok(CommandOutcome::Done),
@@ -245,10 +248,10 @@ impl<'a> CommandApplier<'a> {
                     *replaces,
                     *remembered,
                 ),
-            Command::SetAnnotation(command) => self.set_annotation(command),
+            Command::SetAnnotation(command) => self.set_or_delete_annotation(command),
             Command::PutAnnotated(command) => self.put_annotated(command),
             Command::CopyChunks(command) => self.copy_chunks(command),
-            Command::StorePart(command) => self.store_part(command),
+            Command::StorePart(command) => self.put_part_with_shared_chunks(command),
             Command::DeleteObjects { bucket, targets } => self.delete_objects(*bucket, targets),
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
                 let targets = targets.iter().map(|(target, selector)| VersionToDelete {
@@ -284,7 +287,7 @@ impl<'a> CommandApplier<'a> {
                 self.create_upload(ObjectRef::new(*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
             }
             Command::CreateUploadBy { bucket, key, upload, owner, attributes, checksum, most, user, most_of_user } => {
-                self.create_upload_for_user(*bucket, *upload, *user, *most_of_user, |applier| {
+                self.create_upload_within_user_limit(*bucket, *upload, *user, *most_of_user, |applier| {
                     applier.create_upload(
                         ObjectRef::new(*bucket, key),
                         *upload,
@@ -323,9 +326,9 @@ impl<'a> CommandApplier<'a> {
                 self.complete_upload(ObjectRef::new(*bucket, key), condition, complete)
             }
             Command::AbortUpload { bucket, key, upload } => self.abort_upload(ObjectRef::new(*bucket, key), *upload),
-            Command::CollectGarbage { limit, grace_ms } => self.collect_garbage(*limit, *grace_ms),
+            Command::CollectGarbage { limit, grace_ms } => self.run_gc_and_upkeep_step(*limit, *grace_ms),
             Command::QueueRepair { hashes, known } => self.queue_repairs(hashes, known),
-            Command::FinishRepair { done } => self.finish_repairs(done),
+            Command::FinishRepair { done } => self.dequeue_repairs_unless_requeued(done),
             Command::SetGrace { grace_ms } => {
                 self.set_grace(*grace_ms);
                 Ok(CommandOutcome::Done)
@@ -336,12 +339,12 @@ impl<'a> CommandApplier<'a> {
                 Ok(CommandOutcome::Done)
             }
             Command::Share { user, change } => self.change_quota_share(*user, *change),
-            Command::SetQuota { bucket, quota } => self.set_quota(*bucket, *quota),
+            Command::SetQuota { bucket, quota } => self.set_or_remove_bucket_quota(*bucket, *quota),
             Command::SetBucketSetting { bucket, setting, value } => {
-                self.set_bucket_setting(*bucket, *setting, value.as_ref())
+                self.set_or_remove_bucket_setting(*bucket, *setting, value.as_ref())
             }
             Command::Listen { buckets } => self.lease_feeds(buckets),
-            Command::RemoveEvents(removal) => self.remove_events(removal),
+            Command::RemoveEvents(removal) => self.lease_queue_and_remove_events(removal),
             Command::ServeEvents { target, server, delivered } => {
                 self.lease_and_trim_events(target, *server, *delivered)
             }

@@ -135,9 +135,9 @@ impl CommandApplier<'_> {
             return Err(Rejection::Exists.into());
         }
 
-        self.retire_current_version(object, versioning, old.as_ref())?;
+        self.demote_or_release_current_version(object, versioning, old.as_ref())?;
         self.save_history_before_change(source, &db_key)?;
-        self.save_last_tags(source)?;
+        self.save_last_tags_if_changed(source)?;
         self.overlay.delete(db_key);
         record.attributes.clear_replication();
         // A new version id lets readers of the key's previous object detect the change.
@@ -145,8 +145,8 @@ impl CommandApplier<'_> {
         self.overlay.put(self.current_version_key(object), &record)?;
         self.record_delete_activity(source.bucket)?;
         self.record_write_activity(object.bucket)?;
-        self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?;
-        self.account_for_content(source, HoldChange::Release, HeldContent::for_record(&record))?;
+        self.adjust_usage_and_ledger(object, HoldChange::Hold, HeldContent::for_record(&record))?;
+        self.adjust_usage_and_ledger(source, HoldChange::Release, HeldContent::for_record(&record))?;
         if let Some((id, digest)) = idempotency {
             self.record_completed_rename(object.bucket, id, digest, &record)?;
         }
@@ -172,7 +172,7 @@ impl CommandApplier<'_> {
         if record.attributes.label(label) != expected {
             return Err(Rejection::SourceChanged.into());
         }
-        let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        let lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
         if label == VersionLabel::Encryption && !lock.allows_delete(self.state.expiry_time_ms(), false) {
             return Err(Rejection::Locked.into());
         }
@@ -191,7 +191,8 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         version: VersionId,
     ) -> Result<Option<(DbKey, VersionRecord)>, MetaError> {
-        let Some(db_key) = versions::find_version_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?
+        let Some(db_key) =
+            versions::candidate_version_db_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?
         else {
             return Ok(None);
         };
@@ -229,7 +230,7 @@ impl CommandApplier<'_> {
             if let VersionPosition::Beneath(version) = self.find_arrival_position(object, versioning, arrival)? {
                 record.version = version;
                 self.overlay.put(self.noncurrent_version_key(object, version), &record)?;
-                self.count_new_version(object, &record)?;
+                self.add_version_to_stats_and_usage(object, &record)?;
                 return Ok(Box::new(record));
             }
         }
@@ -245,17 +246,21 @@ impl CommandApplier<'_> {
         old: Option<&VersionHead>,
         record: &mut VersionRecord,
     ) -> Result<(), MetaError> {
-        self.ensure_newest_stamp(object, versioning, record)?;
-        self.retire_current_version(object, versioning, old)?;
+        self.bump_stamp_past_newest_version(object, versioning, record)?;
+        self.demote_or_release_current_version(object, versioning, old)?;
         self.overlay.put(self.current_version_key(object), record)?;
         self.record_write_activity(object.bucket)?;
-        self.count_new_version(object, record)
+        self.add_version_to_stats_and_usage(object, record)
     }
 
-    fn count_new_version(&mut self, object: ObjectRef<'_>, record: &VersionRecord) -> Result<(), MetaError> {
+    fn add_version_to_stats_and_usage(
+        &mut self,
+        object: ObjectRef<'_>,
+        record: &VersionRecord,
+    ) -> Result<(), MetaError> {
         add_saturating(&mut self.state.statistics.objects, 1);
         add_saturating(&mut self.state.statistics.object_bytes, record.size);
-        self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(record))
+        self.adjust_usage_and_ledger(object, HoldChange::Hold, HeldContent::for_record(record))
     }
 
     /// Returns the database key of the current version.

@@ -19,7 +19,7 @@ const EXPIRY_STEP_MS: u64 = 60 * 1000;
 impl CommandApplier<'_> {
     /// Returns the stored result of an operation that was already applied, or a rejection if the operation is so old
     /// that its result may have been deleted.
-    pub(super) fn load_stored_result(
+    pub(super) fn stored_result_or_too_old(
         &self,
         operation: OperationId,
     ) -> Result<Option<Result<CommandOutcome, Rejection>>, MetaError> {

@@ -40,7 +40,7 @@ impl CommandApplier<'_> {
                     self.queue_repair_for_pending(&write)?;
                 }
             }
-            PendingCommand::Expire => outcome = self.expire_pending_writes(&mut counts)?,
+            PendingCommand::Expire => outcome = self.move_old_pending_writes_to_repair(&mut counts)?,
         }
         self.overlay.put(self.keys.pending_counts(), &counts)?;
         Ok(outcome)
@@ -66,7 +66,7 @@ impl CommandApplier<'_> {
         Ok(None)
     }
 
-    fn expire_pending_writes(&mut self, counts: &mut PendingCounts) -> Result<CommandOutcome, MetaError> {
+    fn move_old_pending_writes_to_repair(&mut self, counts: &mut PendingCounts) -> Result<CommandOutcome, MetaError> {
         let range = self.keys.pending_writes(counts.generation.wrapping_sub(1));
         let expired = self.overlay.scan(&range, if counts.previous > 0 { MAX_WRITES_PER_COMMAND } else { 0 })?;
         let taken = expired.len() as u32;

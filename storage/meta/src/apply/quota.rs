@@ -34,7 +34,11 @@ const SCAN_PAGE_ROWS: usize = 1_000;
 
 impl CommandApplier<'_> {
     /// Applies `Command::SetQuota`: sets or removes a bucket's quota, and starts counting its usage if needed.
-    pub(super) fn set_quota(&mut self, bucket: BucketId, quota: Option<Quota>) -> ApplyResult<CommandOutcome> {
+    pub(super) fn set_or_remove_bucket_quota(
+        &mut self,
+        bucket: BucketId,
+        quota: Option<Quota>,
+    ) -> ApplyResult<CommandOutcome> {
         self.require_live_bucket(bucket)?;
         // Keep tracking usage if the owner has a quota.
         let quota = quota.or(self.load_owner_quota_share(bucket)?.map(|_| Quota::default()));
@@ -44,7 +48,7 @@ impl CommandApplier<'_> {
             (Some(quota), None) => self.begin_tracking_usage(bucket, quota, &mut remaining)?,
             (Some(quota), Some(usage)) => {
                 self.put_usage_and_adjust_share(bucket, Some(&BucketUsage { quota, ..usage }))?;
-                self.count_bucket_usage(bucket, &mut remaining)?;
+                self.advance_and_save_usage_count(bucket, &mut remaining)?;
             }
         }
         Ok(CommandOutcome::Done)
@@ -63,11 +67,11 @@ impl CommandApplier<'_> {
             bucket,
             Some(&BucketUsage { quota, counts_from: Some(String::new()), ..BucketUsage::default() }),
         )?;
-        self.count_bucket_usage(bucket, remaining)
+        self.advance_and_save_usage_count(bucket, remaining)
     }
 
     /// From cluster level 5, restarts the count of each bucket whose usage was counted without a ledger.
-    pub(super) fn add_missing_ledgers(&mut self) -> Result<(), MetaError> {
+    pub(super) fn recount_buckets_without_ledger(&mut self) -> Result<(), MetaError> {
         if self.restore_state.is_loading || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
@@ -124,12 +128,12 @@ impl CommandApplier<'_> {
                 return Ok(true);
             }
             let bucket = parse_bucket_id(&key).ok_or_else(|| MetaError::corrupt("uncounted bucket", &key))?;
-            self.count_bucket_usage(bucket, &mut remaining)?;
+            self.advance_and_save_usage_count(bucket, &mut remaining)?;
         }
         Ok(false)
     }
 
-    fn count_bucket_usage(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
+    fn advance_and_save_usage_count(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
         let db_key = self.keys.bucket_usage(bucket);
         let Some(mut usage) = self.overlay.load::<BucketUsage>(&db_key)? else {
             return self.put_usage_and_adjust_share(bucket, None);
@@ -143,7 +147,7 @@ impl CommandApplier<'_> {
             if *remaining == 0 {
                 break;
             }
-            let UsageAmount { objects, bytes } = self.count_key_usage(ObjectRef::new(bucket, &key), remaining)?;
+            let UsageAmount { objects, bytes } = self.enter_key_in_ledger(ObjectRef::new(bucket, &key), remaining)?;
             add_saturating(&mut usage.objects, objects);
             add_saturating(&mut usage.bytes, bytes);
             // The smallest key that sorts after `key`.
@@ -180,7 +184,7 @@ impl CommandApplier<'_> {
 
     /// Enters an object key in the ledger, and returns the usage that its versions, history and open upload parts add.
     /// Subtracts the rows read from `remaining`.
-    fn count_key_usage(&mut self, object: ObjectRef<'_>, remaining: &mut u32) -> Result<UsageAmount, MetaError> {
+    fn enter_key_in_ledger(&mut self, object: ObjectRef<'_>, remaining: &mut u32) -> Result<UsageAmount, MetaError> {
         let bucket = object.bucket;
         let key = object.key.as_bytes();
         let UsageAmount { mut objects, mut bytes } = UsageAmount::default();
@@ -266,7 +270,7 @@ impl CommandApplier<'_> {
     }
 
     /// Adjusts the bucket's usage and ledger for a version or a history row that is added or removed.
-    pub(super) fn account_for_content(
+    pub(super) fn adjust_usage_and_ledger(
         &mut self,
         object: ObjectRef<'_>,
         change: HoldChange,
@@ -359,7 +363,7 @@ impl CommandApplier<'_> {
 
     /// Returns the bytes that releasing `content` would free, for a key in the ledger. `is_kept` means that something
     /// other than a version takes over its content.
-    pub(super) fn bytes_freed_by(
+    pub(super) fn bytes_freed_if_released(
         &self,
         object: ObjectRef<'_>,
         content: HeldContent<'_>,
@@ -371,7 +375,7 @@ impl CommandApplier<'_> {
     }
 
     /// Checks that the quotas allow a part of `size` bytes that replaces one of `old_size` bytes.
-    pub(super) fn check_quota_for_part(&self, bucket: BucketId, size: u64, old_size: u64) -> ApplyResult<()> {
+    pub(super) fn check_quota_for_byte_change(&self, bucket: BucketId, size: u64, old_size: u64) -> ApplyResult<()> {
         match self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(bucket))? {
             Some(usage) => {
                 self.check_quota(bucket, &usage, UsageAmount::from_bytes(size), UsageAmount::from_bytes(old_size))

@@ -58,7 +58,10 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `Command::FinishRepair`: removes chunks from the queue, unless they were queued again meanwhile.
-    pub(super) fn finish_repairs(&mut self, repaired: &[([u8; 32], UnixMillis)]) -> ApplyResult<CommandOutcome> {
+    pub(super) fn dequeue_repairs_unless_requeued(
+        &mut self,
+        repaired: &[([u8; 32], UnixMillis)],
+    ) -> ApplyResult<CommandOutcome> {
         require_valid(repaired.len() <= MAX_CHUNKS_PER_BODY)?;
         for (hash, seen_ms) in repaired {
             let key = self.keys.repair_entry_key(hash);

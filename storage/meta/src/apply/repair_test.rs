@@ -62,7 +62,7 @@ fn only_an_empty_queue_is_reported_without_a_scan() {
     let mut rig = GroupRig::from_store(
         crate::GroupStore::open(open_db(dir.path()), cairn_storage_base::types::GroupId(1)).unwrap(),
     );
-    let query_in_memory = |rig: &GroupRig| rig.store.query_in_memory(&Query::Repairs { limit: 100 }).unwrap();
+    let query_in_memory = |rig: &GroupRig| rig.store.try_query_without_disk_io(&Query::Repairs { limit: 100 }).unwrap();
     rig.apply_command(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
     assert_eq!(query_in_memory(&rig), None);
     let done = repair_queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();

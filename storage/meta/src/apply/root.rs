@@ -31,9 +31,9 @@ impl CommandApplier<'_> {
                 Ok(CommandOutcome::Done)
             }
             RootCommand::AddUser { user } => self.add_user(user),
-            RootCommand::SetRootUser { user } => self.set_root_user(user),
+            RootCommand::SetRootUser { user } => self.create_root_or_replace_its_keys(user),
             RootCommand::RemoveUser { name } => self.remove_user(name),
-            RootCommand::RemoveBareUser { name } => self.remove_bare_user(name),
+            RootCommand::RemoveBareUser { name } => self.remove_user_if_nothing_attached(name),
             RootCommand::ReserveBucket { name, owner, region, group } => {
                 let entry = DirectoryEntry {
                     name: name.clone(),
@@ -66,7 +66,9 @@ impl CommandApplier<'_> {
             RootCommand::Attach { holder, policy, attached, builtin } => {
                 self.set_policy_attached(holder, policy, *attached, *builtin)
             }
-            RootCommand::SetInline { holder, name, text } => self.set_inline_policy(holder, name, text.as_ref()),
+            RootCommand::SetInline { holder, name, text } => {
+                self.set_or_remove_inline_policy(holder, name, text.as_ref())
+            }
             RootCommand::SetUserDisabled { user, disabled } => self.set_user_disabled(user, *disabled),
             RootCommand::AddKey { key } => self.add_access_key(key),
             RootCommand::SetKey { access_key, disabled, expires_ms, policy, description } => {
@@ -97,7 +99,7 @@ impl CommandApplier<'_> {
             }
             RootCommand::SetDefaultPolicyVersion { name, version } => self.set_default_policy_version(name, *version),
             RootCommand::RemovePolicyVersion { name, version } => self.remove_policy_version(name, *version),
-            RootCommand::RemoveBarePolicy { name } => self.remove_bare_policy(name),
+            RootCommand::RemoveBarePolicy { name } => self.remove_policy_if_single_version(name),
             RootCommand::ChangeProvider { name, change } => self.change_provider(name, change),
             RootCommand::RemoveProvider { name } => self.remove_provider(name),
         }
@@ -127,19 +129,19 @@ impl CommandApplier<'_> {
     pub(super) fn add_user(&mut self, user: &UserRecord) -> ApplyResult<CommandOutcome> {
         require_valid(!user.root && !user.name.is_empty() && !user.access_key.is_empty())?;
         let is_taken = self.overlay.contains(&self.keys.user(user.id))?
-            || self.overlay.contains(&self.keys.user_by_name(&user.name))?
+            || self.overlay.contains(&self.keys.user_by_name_key(&user.name))?
             || self.is_access_key_taken(&user.access_key)?;
         if is_taken {
             return Err(Rejection::Exists.into());
         }
         let user = UserRecord { created_ms: self.timestamp_ms, ..user.clone() };
-        self.check_user_fits(&user)?;
+        self.check_user_fits_and_save_total(&user)?;
         self.advance_user_epoch()?;
         Ok(self.put_user_with_indexes(user)?)
     }
 
     /// Applies `RootCommand::SetRootUser`. The root user keeps its id, and so its buckets, when its keys change.
-    fn set_root_user(&mut self, user: &UserRecord) -> ApplyResult<CommandOutcome> {
+    fn create_root_or_replace_its_keys(&mut self, user: &UserRecord) -> ApplyResult<CommandOutcome> {
         require_valid(!user.name.is_empty() && !user.access_key.is_empty())?;
         let old = match self.overlay.load::<UserId>(&self.keys.root_user())? {
             Some(id) => Some(self.load_user(id)?),
@@ -150,13 +152,13 @@ impl CommandApplier<'_> {
             new = UserRecord { access_key: new.access_key, secret_key: new.secret_key, ..old.clone() };
         }
         let holders = [
-            self.overlay.load::<UserId>(&self.keys.user_by_name(&new.name))?,
-            self.overlay.load::<UserId>(&self.keys.user_by_access_key(&new.access_key))?,
+            self.overlay.load::<UserId>(&self.keys.user_by_name_key(&new.name))?,
+            self.overlay.load::<UserId>(&self.keys.user_by_access_key_db_key(&new.access_key))?,
             self.overlay.load::<UserRecord>(&self.keys.user(new.id))?.map(|user| user.id),
         ];
         let root_id = old.as_ref().map(|old| old.id);
         let is_taken = holders.iter().any(|holder| holder.is_some() && *holder != root_id);
-        let additional_key: Option<AccessKey> = self.overlay.load(&self.keys.access_key_record(&new.access_key))?;
+        let additional_key: Option<AccessKey> = self.overlay.load(&self.keys.access_key_record_key(&new.access_key))?;
         if is_taken || additional_key.as_ref().is_some_and(|key| Some(key.user) != root_id) {
             return Err(Rejection::Exists.into());
         }
@@ -166,7 +168,7 @@ impl CommandApplier<'_> {
         }
 
         if let Some(old) = &old {
-            self.overlay.delete(self.keys.user_by_access_key(&old.access_key));
+            self.overlay.delete(self.keys.user_by_access_key_db_key(&old.access_key));
         }
         if old.as_ref() != Some(&new) {
             self.advance_user_epoch()?;
@@ -177,18 +179,18 @@ impl CommandApplier<'_> {
 
     /// Applies `RootCommand::RemoveUser`: removes a user that owns no buckets, with all its IAM data.
     pub(super) fn remove_user(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
-        let id = self.find_user_id(name)?;
+        let id = self.require_user_id(name)?;
         let user = self.load_user(id)?;
         require_valid(!user.root)?;
         if !self.overlay.is_range_empty(&self.keys.owner_directory(id, ""))? {
             return Err(Rejection::UserHasBuckets.into());
         }
         self.advance_user_epoch()?;
-        self.remove_user_data(id)?;
+        self.remove_user_keys_groups_and_rights(id)?;
         self.delete_entity_details(IamEntityKind::User, name)?;
         self.delete_user(id)?;
-        self.overlay.delete(self.keys.user_by_name(name));
-        self.overlay.delete(self.keys.user_by_access_key(&user.access_key));
+        self.overlay.delete(self.keys.user_by_name_key(name));
+        self.overlay.delete(self.keys.user_by_access_key_db_key(&user.access_key));
         Ok(CommandOutcome::Done)
     }
 
@@ -210,8 +212,8 @@ impl CommandApplier<'_> {
 
     fn put_user_with_indexes(&mut self, user: UserRecord) -> Result<CommandOutcome, MetaError> {
         self.put_user(&user)?;
-        self.overlay.put(self.keys.user_by_name(&user.name), &user.id)?;
-        self.overlay.put(self.keys.user_by_access_key(&user.access_key), &user.id)?;
+        self.overlay.put(self.keys.user_by_name_key(&user.name), &user.id)?;
+        self.overlay.put(self.keys.user_by_access_key_db_key(&user.access_key), &user.id)?;
         Ok(CommandOutcome::User(Box::new(user)))
     }
 
@@ -226,7 +228,7 @@ impl CommandApplier<'_> {
         }
         self.state.next_bucket = self.state.next_bucket.checked_add(1).ok_or(Rejection::Invalid)?;
         self.overlay.put(self.keys.directory_entry(&entry.name), &entry)?;
-        self.overlay.put(self.keys.directory_by_owner(entry.owner, &entry.name), &PresenceFlag)?;
+        self.overlay.put(self.keys.directory_by_owner_key(entry.owner, &entry.name), &PresenceFlag)?;
         self.overlay.put(self.keys.directory_unfinished(&entry.name), &PresenceFlag)?;
         Ok(CommandOutcome::Directory(entry))
     }
@@ -244,7 +246,7 @@ impl CommandApplier<'_> {
         let entry: Option<DirectoryEntry> = self.overlay.load(&self.keys.directory_entry(name))?;
         if let Some(entry) = entry.filter(|entry| entry.id == bucket) {
             self.overlay.delete(self.keys.directory_entry(name));
-            self.overlay.delete(self.keys.directory_by_owner(entry.owner, name));
+            self.overlay.delete(self.keys.directory_by_owner_key(entry.owner, name));
             self.overlay.delete(self.keys.directory_unfinished(name));
         }
         Ok(CommandOutcome::Done)

@@ -221,7 +221,7 @@ fn only_an_unchanged_user_table_is_confirmed_without_a_scan() {
     root.add_user("ann");
     let (epoch, _) = root.user_table(0);
     let query_in_memory =
-        |root: &TestRootGroup| root.rig.store.query_in_memory(&Query::UserTable { known: epoch }).unwrap();
+        |root: &TestRootGroup| root.rig.store.try_query_without_disk_io(&Query::UserTable { known: epoch }).unwrap();
     assert_eq!(query_in_memory(&root), Some(QueryResponse::UserTable { epoch, table: None }));
     root.add_user("bob");
     assert_eq!(query_in_memory(&root), None);

@@ -40,7 +40,7 @@ impl CommandApplier<'_> {
                 })?;
                 Ok(CommandOutcome::Round(current))
             }
-            GarbageCommand::NextRound { current } => self.begin_next_round(*current),
+            GarbageCommand::NextRound { current } => self.begin_next_garbage_round(*current),
             GarbageCommand::RequestCollection => {
                 let now = self.advance_one_millisecond();
                 self.update_garbage_rounds(|rounds| rounds.requested_ms = Some(now))?;
@@ -52,7 +52,7 @@ impl CommandApplier<'_> {
         }
     }
 
-    fn begin_next_round(&mut self, current: u64) -> ApplyResult<CommandOutcome> {
+    fn begin_next_garbage_round(&mut self, current: u64) -> ApplyResult<CommandOutcome> {
         if self.load_garbage_rounds()?.current != current {
             return Err(Rejection::PreconditionFailed.into());
         }
@@ -88,7 +88,7 @@ impl CommandApplier<'_> {
     }
 
     fn collect_garbage_early(&mut self, before_ms: UnixMillis, limit: u32) -> ApplyResult<CommandOutcome> {
-        if self.refresh_backup_holds()? {
+        if self.prune_holds_and_check_any_active()? {
             return Ok(CommandOutcome::Progress { taken: 0, more: false });
         }
         let before_ms = before_ms.min(self.load_garbage_rounds()?.horizon_ms());

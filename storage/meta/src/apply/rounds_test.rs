@@ -82,9 +82,9 @@ fn each_deletion_waits_its_rounds_whatever_the_clock_does() {
             collect_after(&mut rig, rounds);
             assert_eq!(ids.map(|id| is_referenced(&rig, id)), kept, "after a step of {step_ms} ms");
         }
-        assert!(garbage_state(&rig).may_free_space(), "the disks have yet to sweep");
+        assert!(garbage_state(&rig).more_rounds_may_free_space(), "the disks have yet to sweep");
         pass_rounds(&mut rig, SWEEP_ROUNDS);
-        assert!(!garbage_state(&rig).may_free_space());
+        assert!(!garbage_state(&rig).more_rounds_may_free_space());
     }
 }
 
@@ -142,7 +142,7 @@ fn a_request_waits_for_a_backup() {
     assert!(
         is_referenced(&rig, id)
             && garbage_state(&rig).rounds.requested_ms.is_some()
-            && !garbage_state(&rig).may_free_space()
+            && !garbage_state(&rig).more_rounds_may_free_space()
     );
     rig.apply_command(Command::Backup(Box::new(BackupCommand::Release { id: 1 }))).unwrap();
     collect_after(&mut rig, 0);

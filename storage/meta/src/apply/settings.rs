@@ -12,7 +12,7 @@ use crate::stored::{StoredBucket, StoredSetting};
 
 impl CommandApplier<'_> {
     /// Applies `Command::SetBucketSetting`: sets or removes a setting, and returns the bucket's settings epoch.
-    pub(super) fn set_bucket_setting(
+    pub(super) fn set_or_remove_bucket_setting(
         &mut self,
         bucket: BucketId,
         setting: BucketSetting,
@@ -49,7 +49,7 @@ impl CommandApplier<'_> {
 
         let epoch = epoch.checked_add(1).ok_or(Rejection::Invalid)?;
         if setting == BucketSetting::Replication {
-            self.change_replication_rules(bucket, value)?;
+            self.reconcile_queues_with_new_rules(bucket, value)?;
         }
         match value {
             Some(value) => self.overlay.put(db_key, &StoredSetting(value.clone()))?,

@@ -50,7 +50,7 @@ impl GroupState {
 
 impl CommandApplier<'_> {
     /// Updates the group's time from a log entry's timestamp.
-    pub(super) fn advance_time(&mut self, stamped_ms: UnixMillis) {
+    pub(super) fn update_time_from_log_stamp(&mut self, stamped_ms: UnixMillis) {
         let elapsed_ms = self.record_elapsed_time(stamped_ms);
         let state = &mut self.state;
         let now = state.time_ms;
@@ -61,8 +61,8 @@ impl CommandApplier<'_> {
         } else if stamped_ms >= EARLIEST_SET_CLOCK_MS && now - stamped_ms > MAX_CLOCK_SKEW_MS {
             self.set_time_back(stamped_ms);
         }
-        self.handle_forward_jump(now);
-        self.advance_steady_time(elapsed_ms);
+        self.restart_grace_if_time_jumped(now);
+        self.slew_steady_time(elapsed_ms);
         self.state.max_time_ms = self.state.max_time_ms.max(self.state.time_ms);
         self.leader_time_ms = stamped_ms;
         // Records created while clocks are behind must not look old once the clocks are corrected.
@@ -76,13 +76,13 @@ impl CommandApplier<'_> {
         }
         let before_ms = self.state.time_ms;
         self.state.time_ms = self.leader_time_ms;
-        self.handle_forward_jump(before_ms);
+        self.restart_grace_if_time_jumped(before_ms);
         self.state.max_time_ms = self.leader_time_ms;
         self.state.steady_ms = self.leader_time_ms;
         self.timestamp_ms = self.leader_time_ms;
     }
 
-    fn advance_steady_time(&mut self, elapsed_ms: u64) {
+    fn slew_steady_time(&mut self, elapsed_ms: u64) {
         let state = &mut self.state;
         state.new_period_left_ms = state.new_period_left_ms.saturating_sub(elapsed_ms);
         let max_step_ms = if state.new_period_left_ms > 0 { u64::MAX } else { elapsed_ms * STEADY_CATCH_UP_FACTOR };
@@ -111,7 +111,7 @@ impl CommandApplier<'_> {
 
     /// Restarts the grace period of re-dated garbage (see the `garbage` module) after the time jumps forward, so that
     /// the jump does not count toward that period.
-    fn handle_forward_jump(&mut self, before_ms: UnixMillis) {
+    fn restart_grace_if_time_jumped(&mut self, before_ms: UnixMillis) {
         let state = &mut self.state;
         let is_within_grace = before_ms < state.redated_ms.saturating_add(state.grace_ms);
         if is_within_grace && state.time_ms.saturating_sub(before_ms) > MAX_CLOCK_SKEW_MS {

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, UserId};
 
-use super::counter::subtract_or_zero;
+use super::counter::subtract_or_report_underflow;
 use super::objects::NewVersionFields;
 use super::{ApplyResult, CommandApplier, add_saturating, check_object_key, require_valid, subtract_saturating};
 use crate::error::MetaError;
@@ -80,7 +80,7 @@ impl CommandApplier<'_> {
 
     /// Applies `Command::CreateUploadBy`: runs `create` and counts the upload against `user`. Uploads created by the
     /// older commands count against no user, in every release.
-    pub(super) fn create_upload_for_user(
+    pub(super) fn create_upload_within_user_limit(
         &mut self,
         bucket: BucketId,
         upload: UploadId,
@@ -96,12 +96,12 @@ impl CommandApplier<'_> {
         }
         let outcome = create(self)?;
         self.overlay.put(self.keys.upload_user_key(upload), &user)?;
-        self.overlay.put(self.keys.user_upload_count(user), &UploadCount(count.saturating_add(1)))?;
+        self.overlay.put(self.keys.user_upload_count_key(user), &UploadCount(count.saturating_add(1)))?;
         Ok(outcome)
     }
 
     fn count_user_uploads(&self, user: UserId) -> Result<u64, MetaError> {
-        Ok(self.overlay.load(&self.keys.user_upload_count(user))?.map_or(0, |UploadCount(count)| count))
+        Ok(self.overlay.load(&self.keys.user_upload_count_key(user))?.map_or(0, |UploadCount(count)| count))
     }
 
     /// Applies `Command::PutPart`: stores a part, replacing any with the same number.
@@ -127,7 +127,7 @@ impl CommandApplier<'_> {
         let db_key = self.keys.part(upload, number);
         let old: Option<PartRecord> = self.overlay.load(&db_key)?;
         let old_size = old.as_ref().map_or(0, |old| old.size);
-        self.check_quota_for_part(object.bucket, size, old_size)?;
+        self.check_quota_for_byte_change(object.bucket, size, old_size)?;
         if let Some(old) = old {
             self.release_body(&old.body)?;
         }
@@ -290,13 +290,13 @@ impl CommandApplier<'_> {
         self.overlay.delete(self.keys.upload_record_key(bucket, key.as_bytes(), initiated_ms, upload));
         self.overlay.delete(self.keys.upload_initiation_time_key(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {
-            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(subtract_or_zero(count, 1)))?;
+            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(subtract_or_report_underflow(count, 1)))?;
         }
         if let Some(user) = self.overlay.load::<UserId>(&self.keys.upload_user_key(upload))? {
             self.overlay.delete(self.keys.upload_user_key(upload));
             match self.count_user_uploads(user)? {
-                0 | 1 => self.overlay.delete(self.keys.user_upload_count(user)),
-                count => self.overlay.put(self.keys.user_upload_count(user), &UploadCount(count - 1))?,
+                0 | 1 => self.overlay.delete(self.keys.user_upload_count_key(user)),
+                count => self.overlay.put(self.keys.user_upload_count_key(user), &UploadCount(count - 1))?,
             }
         }
         subtract_saturating(&mut self.state.statistics.open_uploads, 1);

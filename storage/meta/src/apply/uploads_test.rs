@@ -244,7 +244,7 @@ fn a_multipart_object_gets_the_default_retention_in_force_at_completion() {
         let part = rig.upload_part("k", upload, 1, &[5]);
         rig.set_setting(BucketSetting::ObjectLock, Some(&BucketObjectLock { default }.encode())).unwrap();
         let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", upload, vec![part], 5) else { panic!() };
-        VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention
+        VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock)).retention
     };
     let default = DefaultRetention { mode: LockMode::Governance, period: RetentionPeriod::Days(2) };
     assert_eq!(complete_with(&mut rig, None, None), None);

@@ -50,11 +50,13 @@ impl CommandApplier<'_> {
         let mut deletions = Vec::with_capacity(targets.len());
         let mut newest = None;
         for target in targets {
-            deletions.push(match self.delete_version(bucket, owner, versioning, bypass, target, &mut newest) {
-                Ok(deletion) => Ok(deletion),
-                Err(ApplyFailure::Rejected(rejection)) => Err(rejection),
-                Err(error) => return Err(error),
-            });
+            deletions.push(
+                match self.delete_version_or_add_marker(bucket, owner, versioning, bypass, target, &mut newest) {
+                    Ok(deletion) => Ok(deletion),
+                    Err(ApplyFailure::Rejected(rejection)) => Err(rejection),
+                    Err(error) => return Err(error),
+                },
+            );
         }
         Ok(deletions)
     }
@@ -74,7 +76,7 @@ impl CommandApplier<'_> {
 
     /// Deletes one target. `newest` caches the previously deleted key and its newest noncurrent version, to avoid
     /// stepping over the same tombstones for each target.
-    fn delete_version<'t>(
+    fn delete_version_or_add_marker<'t>(
         &mut self,
         bucket: BucketId,
         owner: UserId,
@@ -84,7 +86,7 @@ impl CommandApplier<'_> {
         newest: &mut Option<(&'t str, VersionId)>,
     ) -> ApplyResult<DeleteOutcome> {
         let object = ObjectRef::new(bucket, target.key.as_str());
-        let db_key = versions::find_version_key(&self.overlay, &self.keys, object, selector)?;
+        let db_key = versions::candidate_version_db_key(&self.overlay, &self.keys, object, selector)?;
         let old: Option<VersionHead> = match &db_key {
             Some(db_key) => self.overlay.load(db_key)?,
             None => None,
@@ -112,8 +114,9 @@ impl CommandApplier<'_> {
         let (Some(db_key), Some(old)) = (db_key, old) else { return Ok(DeleteOutcome::Nothing) };
         if versioning != Versioning::Unversioned {
             let record: Option<VersionRecord> = self.overlay.load(&db_key)?;
-            let lock =
-                VersionLock::decode(record.as_ref().and_then(|record| record.attributes.label(VersionLabel::Lock)));
+            let lock = VersionLock::decode_or_lock_forever(
+                record.as_ref().and_then(|record| record.attributes.label(VersionLabel::Lock)),
+            );
             if !lock.allows_delete(self.state.expiry_time_ms(), bypass) {
                 return Err(Rejection::Locked.into());
             }
@@ -131,7 +134,7 @@ impl CommandApplier<'_> {
         if versioning != Versioning::Unversioned {
             let known_newest = newest.filter(|(key, _)| *key == object.key).map(|(_, version)| version);
             let new_newest =
-                self.promote_newest_version(object, if was_current { Some(old.version) } else { known_newest })?;
+                self.promote_newest_if_no_current(object, if was_current { Some(old.version) } else { known_newest })?;
             *newest = new_newest.map(|version| (target.key.as_str(), version));
         }
         Ok(DeleteOutcome::Removed { version: old.version, null: old.null, marker: old.is_delete_marker() })
@@ -148,7 +151,7 @@ impl CommandApplier<'_> {
         self.require_live_bucket(object.bucket)?;
         require_valid(self.overlay.contains(&self.keys.setting(object.bucket, BucketSetting::ObjectLock))?)?;
         let (db_key, mut record) = self.load_non_marker_version(object, version)?.ok_or(Rejection::SourceChanged)?;
-        let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        let mut lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
         match change {
             LockChange::LegalHold(legal_hold) => lock.legal_hold = Some(legal_hold),
             LockChange::Retention(new) => {
@@ -173,7 +176,7 @@ impl CommandApplier<'_> {
     ) -> Result<(), MetaError> {
         let setting: Option<StoredSetting> =
             self.overlay.load(&self.keys.setting(bucket, BucketSetting::ObjectLock))?;
-        let lock = VersionLock::decode(attributes.label(VersionLabel::Lock));
+        let lock = VersionLock::decode_or_lock_forever(attributes.label(VersionLabel::Lock));
         if let Some(default) = setting.and_then(|setting| BucketObjectLock::decode(&setting.0).default)
             && lock.retention.is_none()
         {
@@ -187,7 +190,7 @@ impl CommandApplier<'_> {
 
     /// Makes the current version `old` noncurrent or drops it, as versioning requires, and saves it in the bucket's
     /// history. The caller then writes or deletes the key in `MetaCf::Current`.
-    pub(super) fn retire_current_version(
+    pub(super) fn demote_or_release_current_version(
         &mut self,
         object: ObjectRef<'_>,
         versioning: Versioning,
@@ -206,13 +209,13 @@ impl CommandApplier<'_> {
                 }
                 self.overlay
                     .move_value(self.current_version_key(object), self.noncurrent_version_key(object, old.version))?;
-                self.record_null_version(object, old.version, old.null)?;
+                self.put_null_pointer_if_null(object, old.version, old.null)?;
             }
             Some(old) => self.release_removed_version(object, old, is_saved)?,
             None => {}
         }
         if versioning == Versioning::Suspended {
-            self.remove_null_version(object)?;
+            self.remove_noncurrent_null_version(object)?;
         }
         Ok(())
     }
@@ -252,19 +255,19 @@ impl CommandApplier<'_> {
         old: Option<&VersionHead>,
         marker: &mut VersionRecord,
     ) -> Result<(), MetaError> {
-        self.ensure_newest_stamp(object, versioning, marker)?;
-        self.retire_current_version(object, versioning, old)?;
+        self.bump_stamp_past_newest_version(object, versioning, marker)?;
+        self.demote_or_release_current_version(object, versioning, old)?;
         self.overlay.delete(self.current_version_key(object));
         if old.is_some() {
             self.record_delete_activity(object.bucket)?;
         }
         self.overlay.put(self.noncurrent_version_key(object, marker.version), marker)?;
-        self.record_null_version(object, marker.version, marker.null)
+        self.put_null_pointer_if_null(object, marker.version, marker.null)
     }
 
     /// If an object key has no current version, makes the newest remaining version current unless it is a delete
     /// marker, and returns that version's id either way. `from`, if given, is an upper bound on the remaining versions.
-    fn promote_newest_version(
+    fn promote_newest_if_no_current(
         &mut self,
         object: ObjectRef<'_>,
         from: Option<VersionId>,
@@ -291,7 +294,7 @@ impl CommandApplier<'_> {
     }
 
     /// Drops an object's noncurrent null version, if any.
-    fn remove_null_version(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
+    fn remove_noncurrent_null_version(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
         let pointer = self.keys.null_version_id_key(object.bucket, object.key.as_bytes());
         let Some(version) = self.overlay.load::<VersionId>(&pointer)? else { return Ok(()) };
         let db_key = self.noncurrent_version_key(object, version);
@@ -302,7 +305,12 @@ impl CommandApplier<'_> {
         self.release_removed_version(object, &old, false)
     }
 
-    fn record_null_version(&mut self, object: ObjectRef<'_>, version: VersionId, null: bool) -> Result<(), MetaError> {
+    fn put_null_pointer_if_null(
+        &mut self,
+        object: ObjectRef<'_>,
+        version: VersionId,
+        null: bool,
+    ) -> Result<(), MetaError> {
         match null {
             true => self.overlay.put(self.keys.null_version_id_key(object.bucket, object.key.as_bytes()), &version),
             false => Ok(()),
@@ -321,7 +329,7 @@ impl CommandApplier<'_> {
             subtract_saturating(&mut self.state.statistics.objects, 1);
             subtract_saturating(&mut self.state.statistics.object_bytes, old.size);
         }
-        self.account_for_content(object, HoldChange::Release, HeldContent::for_version(old))?;
+        self.adjust_usage_and_ledger(object, HoldChange::Release, HeldContent::for_version(old))?;
         if is_saved { Ok(()) } else { self.release_content_reference(&old.body, old.annotations) }
     }
 

@@ -260,10 +260,10 @@ fn an_unreadable_lock_holds_forever() {
         retention: Some(Retention { mode: LockMode::Governance, until_ms: 300 }),
     };
     let label = lock.encode().unwrap();
-    assert_eq!(VersionLock::decode(Some(&label)), lock);
-    assert_eq!(VersionLock::decode(None).encode(), None);
+    assert_eq!(VersionLock::decode_or_lock_forever(Some(&label)), lock);
+    assert_eq!(VersionLock::decode_or_lock_forever(None).encode(), None);
     for damaged in [&b""[..], &label[..10], b"\x02\0\0\0\0\0\0\0\0\0\0", b"\x01\0\x03\0\0\0\0\0\0\0\0"] {
-        let lock = VersionLock::decode(Some(&bytes::Bytes::copy_from_slice(damaged)));
+        let lock = VersionLock::decode_or_lock_forever(Some(&bytes::Bytes::copy_from_slice(damaged)));
         assert!(!lock.allows_delete(UnixMillis::MAX - 1, true), "{damaged:?}");
     }
 }

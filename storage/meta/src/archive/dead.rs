@@ -27,12 +27,12 @@ impl DeadHolderCounts {
     pub(super) fn count_for(&mut self, view: &StateView<'_>, id: ManifestId) -> Result<u64, MetaError> {
         if !self.is_filled || self.end.is_some_and(|end| id.0 >= end) {
             *self = Self { is_filled: true, ..Self::default() };
-            self.fill_window(view, id)?;
+            self.count_dead_holders_from(view, id)?;
         }
         Ok(self.counts.get(&id.0).copied().unwrap_or(0))
     }
 
-    fn fill_window(&mut self, view: &StateView<'_>, start: ManifestId) -> Result<(), MetaError> {
+    fn count_dead_holders_from(&mut self, view: &StateView<'_>, start: ManifestId) -> Result<(), MetaError> {
         view.scan(&view.keys.garbage_between(0, UnixMillis::MAX), usize::MAX, |key, _| {
             let (_, id) = parse_time_and_id(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
             let header: ManifestHeader = view.load_required(&view.keys.manifest_header_key(ManifestId(id)))?;

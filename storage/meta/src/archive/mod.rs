@@ -32,7 +32,7 @@ use crate::stored::{self, ChunkPage, ManifestHeader, ManifestKind};
 /// The block cache of an [`MetadataArchive`], in bytes.
 const BLOCK_CACHE_BYTES: usize = 32 << 20;
 
-/// Returns the chunks that one frame of an export lists, each as [`ChunkEntry::as_stored_bytes`] describes it. A chunk may
+/// Returns the chunks that one frame of an export lists, each as [`ChunkEntry::to_entry_with_stored_len`] describes it. A chunk may
 /// appear several times, and in several frames.
 ///
 /// # Errors
@@ -71,7 +71,9 @@ fn list_decoded_frame_chunks(frame: &BackupFrame) -> Result<Vec<ChunkEntry>, Met
         }
         match manifest.as_ref().filter(|(current, _)| *current == id) {
             Some((_, ManifestKind::Chunks)) => {
-                chunks.extend(stored::decode::<ChunkPage>(value, key)?.0.iter().map(ChunkEntry::as_stored_bytes));
+                chunks.extend(
+                    stored::decode::<ChunkPage>(value, key)?.0.iter().map(ChunkEntry::to_entry_with_stored_len),
+                );
             }
             Some((_, ManifestKind::Parts { .. })) => {}
             None => return Err(MetaError::BadSnapshot("a manifest's page has no header")),
@@ -93,7 +95,7 @@ impl ChunkScanner {
     /// # Errors
     /// As [`list_frame_chunks`], or the frame does not follow the previous one.
     pub fn verify_frame_and_list_chunks(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
-        list_decoded_frame_chunks(&self.verify_next_frame(frame)?)
+        list_decoded_frame_chunks(&self.decode_frame_and_advance_chain(frame)?)
     }
 
     /// Checks that the last frame of the export was pushed.
@@ -104,7 +106,7 @@ impl ChunkScanner {
         if self.has_ended { Ok(()) } else { Err(MetaError::BadSnapshot("it is truncated")) }
     }
 
-    fn verify_next_frame(&mut self, bytes: &[u8]) -> Result<BackupFrame, MetaError> {
+    fn decode_frame_and_advance_chain(&mut self, bytes: &[u8]) -> Result<BackupFrame, MetaError> {
         let frame = BackupFrame::decode(bytes)?;
         if self.has_ended || frame.after != self.chain {
             return Err(MetaError::BadSnapshot("a frame is missing, repeated or changed"));
@@ -144,7 +146,7 @@ impl MetadataArchive {
     ) -> Result<(), MetaError> {
         let store = GroupStore::open(self.db.clone(), group)?;
         store.wipe()?;
-        let load_result = load_frames(&store, frames);
+        let load_result = restore_frames_into_store(&store, frames);
         if load_result.is_err() {
             store.wipe()?;
         }
@@ -161,7 +163,7 @@ impl MetadataArchive {
 }
 
 /// Loads the frames with the commands that a restored cluster applies.
-fn load_frames(
+fn restore_frames_into_store(
     store: &GroupStore,
     frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>,
 ) -> Result<(), MetaError> {
@@ -180,7 +182,7 @@ fn load_frames(
     let mut scanner = ChunkScanner::default();
     for frame in frames {
         let frame = Bytes::from(frame?);
-        scanner.verify_next_frame(&frame)?;
+        scanner.decode_frame_and_advance_chain(&frame)?;
         run(backup(BackupCommand::Load { frame }))?;
     }
     scanner.require_last_frame_seen()?;

@@ -106,8 +106,8 @@ fn check_bucket_history(
 /// Checks that exactly the inline bodies and annotation sets with several holders have a count, and that it is right.
 pub(super) fn check_shared_counts(store: &GroupStore, tally: &StateTally) {
     let view = store.view();
-    let bodies = tally.inline.iter().map(|(id, holders)| (view.keys.body_holder_count(*id), *holders));
-    let sets = tally.sets.iter().map(|(id, holders)| (view.keys.annotation_holder_count(*id), *holders));
+    let bodies = tally.inline.iter().map(|(id, holders)| (view.keys.body_holder_count_key(*id), *holders));
+    let sets = tally.sets.iter().map(|(id, holders)| (view.keys.annotation_holder_count_key(*id), *holders));
     let expected: BTreeMap<DbKey, u64> = bodies.chain(sets).filter(|(_, holders)| *holders > 1).collect();
     let counts = read_range(&view, &view.keys.whole_family_range(MetaCf::General))
         .into_iter()

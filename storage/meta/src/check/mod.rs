@@ -162,7 +162,7 @@ fn check_annotations(store: &GroupStore, tally: &mut StateTally) {
     let saved: Vec<_> = tally.history_versions.iter().map(|(.., head)| head.clone()).collect();
     for set in versions.chain(saved).filter_map(|version| version.annotations) {
         let sizes: Vec<u64> =
-            heads(view.keys.annotations_with_prefix(set.id, "")).iter().map(|head| head.size).collect();
+            heads(view.keys.annotation_prefix_range(set.id, "")).iter().map(|head| head.size).collect();
         assert_eq!((set.count as usize, set.bytes), (sizes.len(), sizes.iter().sum()));
         assert!(!sets.contains(&set.id), "a set of annotations awaits collection although it has a holder");
         *tally.sets.entry(set.id).or_default() += 1;
@@ -328,7 +328,7 @@ fn check_identities(store: &GroupStore) {
         if is_table(&[MetaTable::User]) {
             let user: UserRecord = stored::decode(value, key)?;
             users_len += value.len() as u64;
-            assert_eq!(view.load::<UserId>(&keys.user_by_name(&user.name))?, Some(user.id));
+            assert_eq!(view.load::<UserId>(&keys.user_by_name_key(&user.name))?, Some(user.id));
             users.insert(user.id, user);
         } else if is_table(&[
             MetaTable::Rights,
@@ -383,7 +383,7 @@ fn check_identities(store: &GroupStore) {
         } else if tag == MetaTable::Details as u8 {
             let (entity, name, details): NamedEntityDetails = stored::decode(value, key).unwrap();
             let record = match entity {
-                IamEntityKind::User => keys.user_by_name(&name),
+                IamEntityKind::User => keys.user_by_name_key(&name),
                 IamEntityKind::Group => keys.iam_group(&name),
                 IamEntityKind::Role => keys.role(&name),
                 IamEntityKind::Policy => keys.policy(&name),
@@ -410,7 +410,7 @@ fn check_identities(store: &GroupStore) {
             let group: IamGroup = stored::decode(value, key).unwrap();
             for user in group.members {
                 assert!(users.contains_key(&user), "a group member does not exist");
-                expected_indexes.insert(keys.group_by_member(user, &group.name).bytes);
+                expected_indexes.insert(keys.group_by_member_key(user, &group.name).bytes);
             }
         }
     }
@@ -487,7 +487,7 @@ fn check_usages(store: &GroupStore, tally: &StateTally) {
                 |(holder_bucket, key, _): &&(Vec<u8>, Vec<u8>, VersionHead)| holder_bucket == bucket && is_counted(key);
             let rows = tally.history_versions.iter().filter(is_in_bucket).map(|(.., head)| (None, head));
             let bucket_versions = versions.iter().filter(is_in_bucket).map(|(_, key, head)| (Some(key), head));
-            usage::count_shared_bytes(&view, &bucket_versions.chain(rows).collect::<Vec<_>>())
+            usage::bytes_saved_by_sharing(&view, &bucket_versions.chain(rows).collect::<Vec<_>>())
         });
         assert_eq!((usage.objects, usage.bytes), (objects, bytes - shared), "bucket usage");
         assert_eq!(usage.counts_from.is_some(), uncounted.contains(bucket));

@@ -9,7 +9,7 @@ use crate::view::StateView;
 
 /// Returns by how many bytes the sum over the holders exceeds their usage. A holder is a version with its object key,
 /// or a history row without one.
-pub(super) fn count_shared_bytes(view: &StateView<'_>, holders: &[(Option<&Vec<u8>>, &VersionHead)]) -> u64 {
+pub(super) fn bytes_saved_by_sharing(view: &StateView<'_>, holders: &[(Option<&Vec<u8>>, &VersionHead)]) -> u64 {
     let mut sizes = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut keys = BTreeMap::<_, BTreeSet<&Vec<u8>>>::new();

@@ -15,7 +15,7 @@ use crate::view::StateView;
 const MAX_SECONDS_PER_QUERY: usize = if cfg!(test) { 20 } else { 8 * 24 * 60 * 60 };
 
 /// Evaluates `HistoryQuery::Activity`. It reads the newest seconds first, so that its bound cuts off the oldest.
-pub(super) fn sum_activity(
+pub(super) fn build_activity_histogram(
     view: &StateView<'_>,
     timeline: &BucketTimeline,
     seconds: Range<u64>,

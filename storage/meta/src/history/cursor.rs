@@ -65,7 +65,7 @@ impl<'v> HistoryCursor<'v> {
     }
 
     /// Returns the next object key that has a current version or a row, and the version that it had at the mark.
-    pub(super) fn next_key<T: StoredValue>(&mut self) -> Result<Option<KeyAtMark<T>>, MetaError> {
+    pub(super) fn next_key_and_version_at_mark<T: StoredValue>(&mut self) -> Result<Option<KeyAtMark<T>>, MetaError> {
         let corrupt = |raw: &[u8]| MetaError::corrupt("key", raw);
         self.current.status()?;
         let current = self.current.key().map(|raw| parse_current_key(raw).ok_or_else(|| corrupt(raw))).transpose()?;

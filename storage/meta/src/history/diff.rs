@@ -52,7 +52,7 @@ pub(super) fn diff_from_empty(
     let mut len = 0;
     let mut examined = 0;
     let mut last = None;
-    while let Some((mut key, version)) = cursor.next_key::<VersionRecord>()? {
+    while let Some((mut key, version)) = cursor.next_key_and_version_at_mark::<VersionRecord>()? {
         if entries.len() == page.clamped_limit() || len >= MAX_PAGE_LEN || examined >= MAX_EXAMINED_PER_PAGE {
             return Ok((entries, last));
         }
@@ -96,7 +96,7 @@ pub(super) fn diff_between_marks(
         }
         let from = HistoryCursor::load_state_at(view, &mut rows, ObjectRef::new(page.bucket, &key), from)?;
         let to = HistoryCursor::load_state_at(view, &mut rows, ObjectRef::new(page.bucket, &key), to)?;
-        if !is_same_state(from.as_ref(), to.as_ref()) {
+        if !has_same_restorable_state(from.as_ref(), to.as_ref()) {
             let entry = VersionDifference { key, from: from.map(Box::new), to: to.map(Box::new) };
             len += entry_len(&entry);
             entries.push(entry);
@@ -113,7 +113,7 @@ fn find_candidates_by_index(
     first: HistoryMark,
     end: Option<HistoryMark>,
 ) -> Result<Option<CandidateKeys>, MetaError> {
-    let index_key = |mark, key: &str| view.keys.row_index_entry(page.bucket, mark, key.as_bytes()).bytes;
+    let index_key = |mark, key: &str| view.keys.row_index_key(page.bucket, mark, key.as_bytes()).bytes;
     let start = page.after.map(|key| format!("{key}\0")).unwrap_or_default().max(page.prefix.to_owned());
     let mut index = view.iter(&view.keys.row_index_range(page.bucket).starting_at(index_key(first, &start)))?;
     // One key more than a page holds shows that there is a next page.
@@ -176,7 +176,7 @@ fn find_candidates_by_rows(
 
 /// Whether two versions have the same content and metadata. A restore does not bring back a lock or a replication
 /// status, so those are ignored.
-pub(super) fn is_same_state(one: Option<&VersionRecord>, other: Option<&VersionRecord>) -> bool {
+pub(super) fn has_same_restorable_state(one: Option<&VersionRecord>, other: Option<&VersionRecord>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
     let restorable = |record: &VersionRecord| {
         let mut attributes = record.attributes.clone();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use cairn_storage_api::meta::history::{HistoryPoint, HistoryResponse};
 use cairn_storage_base::types::BucketId;
 
-use super::load_timeline;
+use super::load_settings_epoch_and_timeline;
 use crate::error::MetaError;
 use crate::stored::history::LastTags;
 use crate::view::StateView;
@@ -19,11 +19,11 @@ pub(super) fn read_last_tags(
     key: &str,
     point: &HistoryPoint,
 ) -> Result<HistoryResponse, MetaError> {
-    let Some((settings, timeline)) = load_timeline(view, bucket)? else {
+    let Some((settings, timeline)) = load_settings_epoch_and_timeline(view, bucket)? else {
         return Ok(HistoryResponse::LastTags { settings: None, labels: Vec::new() });
     };
     let settings = Some(settings);
-    let records = match timeline.resolve_point(view, &view.keys, point)? {
+    let records = match timeline.resolve_point_to_mark(view, &view.keys, point)? {
         Ok(Some(mark)) => {
             view.load_range::<LastTags>(&view.keys.last_tags_from(bucket, key.as_bytes(), mark), MAX_RECORDS)?.0
         }

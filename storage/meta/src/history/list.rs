@@ -35,7 +35,7 @@ pub(super) fn list_objects_at(
         return Ok(PastListing::Page(entries, false));
     }
     let mut cursor = HistoryCursor::new(view, params.bucket, params.prefix, params.from, mark)?;
-    while let Some((mut key, version)) = cursor.next_key()? {
+    while let Some((mut key, version)) = cursor.next_key_and_version_at_mark()? {
         let Some(TrimmedVersion(record)) = version else {
             skipped += 1 + cursor.skip_absent(&mut key)?;
             match (skipped < MAX_SKIPPED_PER_PAGE, entries.is_empty()) {

@@ -48,7 +48,7 @@ pub(crate) fn evaluate_history_query(view: &StateView<'_>, query: &HistoryQuery)
             let default: Option<DefaultWindow> = view.load(&view.keys.default_window())?;
             HistoryResponse::DefaultWindow(default.unwrap_or_default().window_ms)
         }
-        HistoryQuery::Overview { bucket } => match load_timeline(view, *bucket)? {
+        HistoryQuery::Overview { bucket } => match load_settings_epoch_and_timeline(view, *bucket)? {
             Some((settings, timeline)) => {
                 HistoryResponse::Overview { settings: Some(settings), overview: build_overview(view, &timeline)? }
             }
@@ -62,8 +62,9 @@ pub(crate) fn evaluate_history_query(view: &StateView<'_>, query: &HistoryQuery)
             HistoryResponse::Saved { settings, entries, more }
         }
         HistoryQuery::Activity { bucket, from_s, to_s, bins } => {
-            let (settings, activity) =
-                with_timeline(view, *bucket, |timeline| activity::sum_activity(view, timeline, *from_s..*to_s, *bins))?;
+            let (settings, activity) = with_timeline(view, *bucket, |timeline| {
+                activity::build_activity_histogram(view, timeline, *from_s..*to_s, *bins)
+            })?;
             HistoryResponse::Activity { settings, activity }
         }
         HistoryQuery::DeletedKeys { bucket, prefix, delimiter, start, limit } => {
@@ -81,31 +82,41 @@ pub(crate) fn evaluate_history_query(view: &StateView<'_>, query: &HistoryQuery)
             })?;
             HistoryResponse::Previous { settings, current, previous }
         }
-        HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => match load_timeline(view, *bucket)? {
-            Some((settings, timeline)) => {
-                let settings = Some(settings);
-                let from = from.as_ref().map(|from| timeline.resolve_point(view, &view.keys, from)).transpose()?;
-                let page =
-                    diff::DiffPageRequest { bucket: *bucket, prefix, after: after.as_deref(), limit: *limit as usize };
-                match (from.transpose(), timeline.resolve_point(view, &view.keys, to)?) {
-                    (Err(error), _) | (_, Err(error)) => HistoryResponse::Failed { settings, error },
-                    (Ok(from), Ok(to)) => {
-                        let (entries, next) = match from {
-                            Some(from) => diff::diff_between_marks(view, &page, from, to)?,
-                            None => diff::diff_from_empty(view, &page, to)?,
-                        };
-                        HistoryResponse::Diff { settings, entries, next }
+        HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => {
+            match load_settings_epoch_and_timeline(view, *bucket)? {
+                Some((settings, timeline)) => {
+                    let settings = Some(settings);
+                    let from =
+                        from.as_ref().map(|from| timeline.resolve_point_to_mark(view, &view.keys, from)).transpose()?;
+                    let page = diff::DiffPageRequest {
+                        bucket: *bucket,
+                        prefix,
+                        after: after.as_deref(),
+                        limit: *limit as usize,
+                    };
+                    match (from.transpose(), timeline.resolve_point_to_mark(view, &view.keys, to)?) {
+                        (Err(error), _) | (_, Err(error)) => HistoryResponse::Failed { settings, error },
+                        (Ok(from), Ok(to)) => {
+                            let (entries, next) = match from {
+                                Some(from) => diff::diff_between_marks(view, &page, from, to)?,
+                                None => diff::diff_from_empty(view, &page, to)?,
+                            };
+                            HistoryResponse::Diff { settings, entries, next }
+                        }
                     }
                 }
+                None => HistoryResponse::Diff { settings: None, entries: Vec::new(), next: None },
             }
-            None => HistoryResponse::Diff { settings: None, entries: Vec::new(), next: None },
-        },
+        }
     };
     Ok(QueryResponse::History(Box::new(response)))
 }
 
 /// Returns a bucket's settings epoch and timeline; `None` if the bucket is unknown or deleted.
-fn load_timeline(view: &StateView<'_>, bucket: BucketId) -> Result<Option<(u64, BucketTimeline)>, MetaError> {
+fn load_settings_epoch_and_timeline(
+    view: &StateView<'_>,
+    bucket: BucketId,
+) -> Result<Option<(u64, BucketTimeline)>, MetaError> {
     let Some((record, settings)) = view.load_live_bucket(bucket)? else { return Ok(None) };
     let state = view.load::<GroupState>(&view.keys.group_state())?.unwrap_or_default();
     let latest_ms = state.stamped_ms.max(state.time_ms).saturating_add(MAX_IDLE_MS);
@@ -119,7 +130,9 @@ fn with_timeline<T: Default>(
     bucket: BucketId,
     read: impl FnOnce(&BucketTimeline) -> Result<T, MetaError>,
 ) -> Result<(Option<u64>, T), MetaError> {
-    let Some((settings, timeline)) = load_timeline(view, bucket)? else { return Ok((None, T::default())) };
+    let Some((settings, timeline)) = load_settings_epoch_and_timeline(view, bucket)? else {
+        return Ok((None, T::default()));
+    };
     Ok((Some(settings), read(&timeline)?))
 }
 
@@ -150,8 +163,8 @@ fn evaluate_read_at_point(
     | PastRead::List { bucket, .. }
     | PastRead::Versions { bucket, .. }) = *read;
     // An unknown bucket reads as empty, as it does in the present.
-    let (settings, mark) = match load_timeline(view, bucket)? {
-        Some((settings, timeline)) => match timeline.resolve_point(view, &view.keys, point)? {
+    let (settings, mark) = match load_settings_epoch_and_timeline(view, bucket)? {
+        Some((settings, timeline)) => match timeline.resolve_point_to_mark(view, &view.keys, point)? {
             Ok(mark) => (Some(settings), mark),
             Err(error) => return Ok(failure_response(settings, error)),
         },

@@ -5,7 +5,7 @@ use cairn_storage_api::meta::history::HistoryPoint;
 use cairn_storage_api::meta::record::VersionRecord;
 
 use super::cursor::advance_to;
-use super::diff::is_same_state;
+use super::diff::has_same_restorable_state;
 use super::timeline::BucketTimeline;
 use crate::error::MetaError;
 use crate::list::{ListingParams, common_prefix_len, decode_key_text};
@@ -104,7 +104,7 @@ impl<'a> PastStateSearch<'a> {
             examined += 1;
             let Some((live_mark, point)) = self.newest_live_mark_until(mark) else { return Ok(false) };
             let HistoryRow(version) = stored::decode::<HistoryRow<VersionRecord>>(value, raw)?;
-            if !is_same_state(version.as_ref(), current) {
+            if !has_same_restorable_state(version.as_ref(), current) {
                 let object = version.as_ref().map(VersionSummary::from);
                 let ended_s = self.second_in_window(mark);
                 candidate = Some((live_mark, PastState { point, object, ended_s }));

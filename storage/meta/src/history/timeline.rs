@@ -169,7 +169,7 @@ impl BucketTimeline {
     }
 
     /// Returns the mark of `point`, or `None` for the present.
-    pub(crate) fn resolve_point(
+    pub(crate) fn resolve_point_to_mark(
         &self,
         reader: &impl StateReader,
         keys: &KeyBuilder,

@@ -81,10 +81,10 @@ impl ReferenceModel {
         };
         let result = match envelope.judged.iter().any(is_stale) {
             true => Err(Rejection::SettingsChanged),
-            false => self.apply_within_quotas(log_position, &envelope.command),
+            false => self.apply_or_roll_back_over_quota(log_position, &envelope.command),
         };
         if result.is_ok() {
-            self.track_deletions(&envelope.command);
+            self.track_delete_runs_and_expiry(&envelope.command);
         }
         self.results.insert(envelope.operation, result.clone());
         result
@@ -171,7 +171,9 @@ impl ReferenceModel {
             return Ok(DeleteOutcome::Marked { version, null });
         }
         let Some(existing) = existing else { return Ok(DeleteOutcome::Nothing) };
-        if !VersionLock::decode(existing.attributes.label(VersionLabel::Lock)).allows_delete(self.time_ms, bypass) {
+        if !VersionLock::decode_or_lock_forever(existing.attributes.label(VersionLabel::Lock))
+            .allows_delete(self.time_ms, bypass)
+        {
             return Err(Rejection::Locked);
         }
         let version = existing.version;
@@ -303,7 +305,7 @@ impl ReferenceModel {
                 if record.attributes.label(label) != expected.as_ref() {
                     return Err(Rejection::SourceChanged);
                 }
-                let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+                let lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
                 if label == VersionLabel::Encryption && !lock.allows_delete(self.time_ms, false) {
                     return Err(Rejection::Locked);
                 }
@@ -327,7 +329,7 @@ impl ReferenceModel {
                 let mut versions = self.versions.entry((bucket, key)).or_default().iter_mut();
                 let matching = versions.find(|(record, _)| record.version == version && !record.is_delete_marker());
                 let (record, _) = matching.ok_or(Rejection::SourceChanged)?;
-                let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+                let mut lock = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock));
                 match change {
                     LockChange::LegalHold(hold) => lock.legal_hold = Some(hold),
                     LockChange::Retention(new) => match lock.retention {

@@ -47,7 +47,7 @@ impl ReferenceModel {
     }
 
     /// Applies a command, and rolls it back if it grows a bucket beyond its quota. A restore is never rolled back.
-    pub(super) fn apply_within_quotas(&mut self, log_position: VersionId, command: &Command) -> ModelResult {
+    pub(super) fn apply_or_roll_back_over_quota(&mut self, log_position: VersionId, command: &Command) -> ModelResult {
         let before = (self.versions.clone(), self.uploads.clone());
         let usage_before: Vec<_> = self.quotas.keys().map(|bucket| (*bucket, self.bucket_usage(*bucket))).collect();
         let outcome = self.apply_command(log_position, command)?;

@@ -21,7 +21,7 @@ pub(crate) struct ModelDeletions {
 
 impl ReferenceModel {
     /// Notes a command that has succeeded.
-    pub(super) fn track_deletions(&mut self, command: &Command) {
+    pub(super) fn track_delete_runs_and_expiry(&mut self, command: &Command) {
         let (bucket, deletes) = match command {
             Command::DeleteObjects { bucket, targets } => (*bucket, vec![true; targets.len()]),
             Command::DeleteVersions { bucket, targets, .. } => (*bucket, vec![true; targets.len()]),

@@ -100,7 +100,7 @@ impl GroupStore {
     /// Applies log entries as [`GroupStore::apply`] does, but a command that hits a damaged block gets
     /// `Rejection::Damaged` and has no effect. The result depends on this disk, so it is only for a group with a single
     /// replica.
-    pub fn apply_around_damage<B: Borrow<CommandBatch>>(
+    pub fn apply_rejecting_damaged_commands<B: Borrow<CommandBatch>>(
         &self,
         entries: &[(u64, B)],
         marker: &[u8],
@@ -148,7 +148,7 @@ impl GroupStore {
         let batch = overlay.into_batch()?;
         let unsynced = WriteOptions::default();
         if has_bucket_changes {
-            self.write_bucket_changes(batch, &unsynced)?;
+            self.write_batch_and_reset_epoch_cache(batch, &unsynced)?;
         } else {
             self.db.write_opt(batch, &unsynced)?;
         }
@@ -176,7 +176,7 @@ impl GroupStore {
     }
 
     /// Evaluates a query without disk I/O. Returns `None` if the query needs the disk or may read many keys.
-    pub fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, MetaError> {
+    pub fn try_query_without_disk_io(&self, query: &Query) -> Result<Option<QueryResponse>, MetaError> {
         match queries::evaluate_if_cheap(|| self.view().memory_only(), self.group, query) {
             Err(error) if error.needs_disk_read() => Ok(None),
             result => result,
@@ -189,7 +189,7 @@ impl GroupStore {
         let mut generation = self.generation.write();
         let mut batch = WriteBatch::default();
         self.add_generation_deletes(&mut batch, 0, None)?;
-        self.write_bucket_changes(batch, &sync_write_options())?;
+        self.write_batch_and_reset_epoch_cache(batch, &sync_write_options())?;
         *in_memory = InMemoryState::default();
         *generation = FIRST_GENERATION;
         Ok(())
@@ -204,7 +204,11 @@ impl GroupStore {
 
     /// Writes a batch that changes bucket records; the caller holds `in_memory`. Views from before and after the write
     /// never share [`SettingsEpochCache`]. A view created during the write may see either state, and shares none.
-    pub(crate) fn write_bucket_changes(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(), MetaError> {
+    pub(crate) fn write_batch_and_reset_epoch_cache(
+        &self,
+        batch: WriteBatch,
+        options: &WriteOptions,
+    ) -> Result<(), MetaError> {
         *self.epoch_cache.write() = None;
         self.db.write_opt(batch, options)?;
         *self.epoch_cache.write() = Some(SettingsEpochCache::default());
@@ -260,7 +264,7 @@ impl InMemoryState {
         let marker: Option<AppliedMarker> = load(db, &keys.applied_marker())?;
         let loading: Option<LoadProgress> = load(db, &keys.load_progress_key())?;
         let VersionBase(version_base) = load(db, &keys.version_base())?.unwrap_or_default();
-        let tracking: Option<crate::stored::PresenceFlag> = load(db, &keys.awaited_tracking_flag())?;
+        let tracking: Option<crate::stored::PresenceFlag> = load(db, &keys.awaited_tracking_flag_key())?;
         let is_loading = loading.is_some_and(|loading| !loading.is_finished);
         let restore_state = GroupRestoreState { is_loading, tracks_awaited_chunks: tracking.is_some(), version_base };
         Ok(Self {

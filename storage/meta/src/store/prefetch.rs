@@ -26,14 +26,14 @@ impl GroupStore {
         let view = || self.view().with_cancellation(cancelled);
         // The sample must load nothing, or an interrupted prefetch would seem finished when it is repeated.
         if sample_bulk_delete(batch)
-            .is_none_or(|sample| self.apply_and_discard(&view().memory_only(), &sample).is_err())
+            .is_none_or(|sample| self.dry_run_batch_to_warm_cache(&view().memory_only(), &sample).is_err())
         {
             // The apply meets the same failure, and handles it.
-            let _ = self.apply_and_discard(&view(), batch);
+            let _ = self.dry_run_batch_to_warm_cache(&view(), batch);
         }
     }
 
-    fn apply_and_discard(&self, view: &StateView<'_>, batch: &CommandBatch) -> Result<(), MetaError> {
+    fn dry_run_batch_to_warm_cache(&self, view: &StateView<'_>, batch: &CommandBatch) -> Result<(), MetaError> {
         // A partly loaded backup is inconsistent, and rejects commands anyway.
         if let None | Some(LoadProgress { is_finished: true, .. }) = view.load(&view.keys.load_progress_key())?
             && let Some(state) = view.load(&view.keys.group_state())?

@@ -34,7 +34,11 @@ impl GroupStore {
 
     /// Returns the URLs of up to `limit` objects that have a version whose inline body is in an `unreadable` range.
     /// Scans all readable versions; blocks.
-    pub fn find_objects_in_ranges(&self, unreadable: &[UnreadableKeyRange<'_>], limit: usize) -> Vec<String> {
+    pub fn urls_of_unreadable_inline_objects(
+        &self,
+        unreadable: &[UnreadableKeyRange<'_>],
+        limit: usize,
+    ) -> Vec<String> {
         let view = self.view();
         let bodies = view.keys.whole_family_range(MetaCf::Inline);
         let overlaps = |(family, from, to): &&UnreadableKeyRange<'_>| {

@@ -175,9 +175,9 @@ fn cached_epochs_match_the_view_after_any_bucket_change() {
 fn synthetic_load_applies_without_a_refusal() {
     let store = fresh_store();
     let mut load = crate::synthetic::SyntheticLoad::new(BUCKET, 7);
-    store.apply(&[(1, load.create_bucket_batch())], b"1").unwrap();
+    store.apply(&[(1, load.bucket_creation_batch())], b"1").unwrap();
     for index in 2..20 {
-        let results = store.apply(&[(index, load.inline_put_batch(32, 4096))], b"m").unwrap();
+        let results = store.apply(&[(index, load.next_inline_put_batch(32, 4096))], b"m").unwrap();
         assert!(results[0].iter().all(Result::is_ok));
     }
     check_invariants(&store);
@@ -218,7 +218,11 @@ fn an_in_memory_query_returns_the_right_result_or_none() {
     ];
     let responses: Vec<_> = queries.iter().map(|query| rig.query(query.clone())).collect();
     for (query, answer) in queries.iter().zip(&responses) {
-        assert_eq!(rig.store.query_in_memory(query).unwrap().as_ref(), Some(answer), "recent writes are in memory");
+        assert_eq!(
+            rig.store.try_query_without_disk_io(query).unwrap().as_ref(),
+            Some(answer),
+            "recent writes are in memory"
+        );
     }
     for cf in MetaCf::ALL {
         rig.store.db.flush_cf(&cf_handle(&rig.store.db, cf).unwrap()).unwrap();
@@ -226,17 +230,17 @@ fn an_in_memory_query_returns_the_right_result_or_none() {
     drop(rig);
 
     let store = GroupStore::open(open_db(dir.path()), group).unwrap();
-    assert_eq!(store.query_in_memory(&queries[0]).unwrap(), None, "nothing was read yet");
+    assert_eq!(store.try_query_without_disk_io(&queries[0]).unwrap(), None, "nothing was read yet");
     for (query, answer) in queries.iter().zip(&responses) {
-        let response = store.query_in_memory(query).unwrap();
+        let response = store.try_query_without_disk_io(query).unwrap();
         assert!(response.is_none() || response.as_ref() == Some(answer), "{query:?}");
         // A compaction may evict the cached blocks in between.
         let after_a_read = || {
             assert_eq!(store.query(query).unwrap(), *answer);
-            store.query_in_memory(query).unwrap()
+            store.try_query_without_disk_io(query).unwrap()
         };
         assert_eq!((0..100).find_map(|_| after_a_read()).as_ref(), Some(answer), "{query:?}");
     }
     let list = Query::Referenced { hashes: vec![[0; 32]] };
-    assert_eq!(store.query_in_memory(&list).unwrap(), None, "this query may read many keys");
+    assert_eq!(store.try_query_without_disk_io(&list).unwrap(), None, "this query may read many keys");
 }

@@ -338,19 +338,22 @@ fn secrets_outlive_the_loss_of_the_first_disk_and_are_for_the_owner_only() {
     let dir = TempDir::new().unwrap();
     let paths = disk_paths(dir.path(), 2);
     form_cluster(&paths);
-    let secret = secret::load_or_create_cluster_secret(&paths, None).unwrap();
-    let (root, is_generated) = secret::resolve_root_credentials(&paths, None, true).unwrap();
+    let secret = secret::resolve_and_save_cluster_secret(&paths, None).unwrap();
+    let (root, is_generated) = secret::resolve_and_save_root_credentials(&paths, None, true).unwrap();
     assert!(is_generated && root.is_some());
-    assert_eq!(secret::resolve_root_credentials(&[dir.path().join("none")], None, false).unwrap(), (None, false));
+    assert_eq!(
+        secret::resolve_and_save_root_credentials(&[dir.path().join("none")], None, false).unwrap(),
+        (None, false)
+    );
     for name in ["cluster-secret", "root-credentials"] {
         let mode = std::fs::metadata(paths[1].join(name)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
     let left = &paths[1..];
-    assert_eq!(secret::load_or_create_cluster_secret(left, None).unwrap(), secret);
-    assert_eq!(secret::resolve_root_credentials(left, None, true).unwrap(), (root, false));
+    assert_eq!(secret::resolve_and_save_cluster_secret(left, None).unwrap(), secret);
+    assert_eq!(secret::resolve_and_save_root_credentials(left, None, true).unwrap(), (root, false));
     std::fs::remove_file(paths[0].join("cluster-secret")).unwrap();
-    assert_eq!(secret::load_or_create_cluster_secret(&paths, None).unwrap(), secret);
+    assert_eq!(secret::resolve_and_save_cluster_secret(&paths, None).unwrap(), secret);
     assert!(paths[0].join("cluster-secret").exists());
 }
 
@@ -360,12 +363,12 @@ fn configured_secrets_take_precedence_and_are_not_saved() {
     let paths = disk_paths(dir.path(), 1);
     form_cluster(&paths);
     let configured = ClusterSecret::new("  sixteen letters at least \n").unwrap();
-    assert_eq!(secret::load_or_create_cluster_secret(&paths, Some(configured.clone())).unwrap(), configured);
+    assert_eq!(secret::resolve_and_save_cluster_secret(&paths, Some(configured.clone())).unwrap(), configured);
     assert!(!paths[0].join("cluster-secret").exists());
     assert!(matches!(ClusterSecret::new("short"), Err(StartError::SecretTooShort)));
     let root = RootCredentials::new("access", "secret");
     assert_eq!(
-        secret::resolve_root_credentials(&paths, Some(root.clone()), true).unwrap(),
+        secret::resolve_and_save_root_credentials(&paths, Some(root.clone()), true).unwrap(),
         (Some(root.clone()), false)
     );
     assert!(!format!("{root:?} {configured:?}").contains("secret\""));

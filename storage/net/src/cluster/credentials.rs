@@ -106,7 +106,7 @@ impl ClusterCredentials {
 
     /// Returns the TLS configuration for a handshake at `now`, renewing the certificate if it is due. Unlike a timer,
     /// this reacts immediately when the clock jumps in either direction.
-    pub fn tls_config_at(&self, now: UnixMillis) -> Arc<ClusterTlsConfig> {
+    pub fn tls_config_renewing_if_due(&self, now: UnixMillis) -> Arc<ClusterTlsConfig> {
         let mut current = self.current.lock();
         if let Some(authority) = &self.authority
             && now.abs_diff(current.created_ms) > RENEWAL_AGE_MS

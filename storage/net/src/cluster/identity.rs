@@ -194,7 +194,7 @@ pub fn is_ignorable_entry(name: &str) -> bool {
 /// Reads and parses a directory's `cairn.json`. A missing file counts as unreadable.
 pub fn read(directory: &Path) -> Result<DirectoryContents, StartError> {
     match read_bytes(directory) {
-        Ok(bytes) => parse(directory, &bytes),
+        Ok(bytes) => parse_identity_file(directory, &bytes),
         Err(error) => Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {error}"))),
     }
 }
@@ -209,7 +209,7 @@ pub fn read_bytes(directory: &Path) -> std::io::Result<Vec<u8>> {
 }
 
 /// Parses the bytes of an identity file, as returned by [`read_bytes`]. `directory` is used only in errors.
-pub fn parse(directory: &Path, bytes: &[u8]) -> Result<DirectoryContents, StartError> {
+pub fn parse_identity_file(directory: &Path, bytes: &[u8]) -> Result<DirectoryContents, StartError> {
     let text = match text_file::decode(bytes) {
         Ok(text) => text,
         Err(problem) => return Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {problem}"))),

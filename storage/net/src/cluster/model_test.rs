@@ -289,7 +289,7 @@ impl PlacementModel {
         let alone = vec![SoleVoter { group: ROOT_GROUP, replica, disk: on, voters: 3 }];
         let generation = self.uses_generations.then_some(7);
         let recovery = RecoveryRecord { alone, lost: Vec::new(), generation };
-        let number = old.to_successor(recovery.apply_to_map(&old, &old)).map(|map| self.intern_map(map));
+        let number = old.to_successor(recovery.build_recovered_map(&old, &old)).map(|map| self.intern_map(map));
         self.recovered.insert(from, number);
         number
     }

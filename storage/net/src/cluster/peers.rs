@@ -218,13 +218,18 @@ impl PeerTable {
     }
 
     /// Registers a newly opened local disk.
-    pub fn register_local_disk(&mut self, location: DiskLocation, incarnations: &[Incarnation], opened_position: u64) {
+    pub fn register_local_disk_up_or_stale(
+        &mut self,
+        location: DiskLocation,
+        incarnations: &[Incarnation],
+        opened_position: u64,
+    ) {
         let disk = location.disk;
         self.local_disks.insert(disk, (incarnations.to_vec(), opened_position));
         self.stale_disks.remove(&disk);
         match self.disk_locations.get(&disk).and_then(|known| stale_reason(known, incarnations, opened_position)) {
             Some(reason) => drop(self.stale_disks.insert(disk, reason)),
-            None => self.record_local_disk_up(location),
+            None => self.record_local_location_and_mark_up(location),
         }
     }
 
@@ -258,7 +263,11 @@ impl PeerTable {
     ///
     /// # Errors
     /// The disk is a stale copy, and is marked as such.
-    pub fn check_target_incarnation(&mut self, disk: DiskId, remembered: Incarnation) -> Result<(), StaleContextError> {
+    pub fn check_incarnation_or_mark_stale(
+        &mut self,
+        disk: DiskId,
+        remembered: Incarnation,
+    ) -> Result<(), StaleContextError> {
         let Some((incarnations, _)) = self.local_disks.get(&disk) else { return Ok(()) };
         if remembered.is_in_history(incarnations) {
             return Ok(());
@@ -285,11 +294,11 @@ impl PeerTable {
     /// Returns the address and session (random process id) of another process that recently responded as the node that
     /// sent `heartbeat`.
     pub fn conflicting_process(&self, heartbeat: &FullHeartbeat) -> Option<(String, u64)> {
-        self.other_process_of_node(&heartbeat.node, heartbeat.session)
+        self.other_live_process_of_node(&heartbeat.node, heartbeat.session)
     }
 
     /// Like [`Self::conflicting_process`], for the process of `node` with the random id `session`.
-    pub fn other_process_of_node(&self, node: &NodeEntry, session: u64) -> Option<(String, u64)> {
+    pub fn other_live_process_of_node(&self, node: &NodeEntry, session: u64) -> Option<(String, u64)> {
         let peer = self.nodes.get(&node.id)?;
         let is_other = peer.session != session && peer.address != node.address;
         (is_other && peer.is_responding()).then(|| (peer.address.clone(), peer.session))
@@ -300,7 +309,7 @@ impl PeerTable {
         let is_second = if node.id == self.own_node {
             session != self.session
         } else {
-            self.other_process_of_node(node, session).is_some()
+            self.other_live_process_of_node(node, session).is_some()
         };
         if is_second { Err(HeartbeatConflict::SameNode(node.id)) } else { Ok(()) }
     }
@@ -325,7 +334,11 @@ impl PeerTable {
     ///
     /// # Errors
     /// See [`HeartbeatConflict`]. The whole heartbeat is then ignored.
-    pub fn process_heartbeat(&mut self, heartbeat: &FullHeartbeat, is_response: bool) -> Result<(), HeartbeatConflict> {
+    pub fn update_peer_from_heartbeat(
+        &mut self,
+        heartbeat: &FullHeartbeat,
+        is_response: bool,
+    ) -> Result<(), HeartbeatConflict> {
         self.reject_duplicate_process(&heartbeat.node, heartbeat.session)?;
         if heartbeat.node.id == self.own_node {
             return Ok(());
@@ -378,7 +391,7 @@ impl PeerTable {
     }
 
     /// Records the location of a local disk, and marks the disk as up.
-    pub fn record_local_disk_up(&mut self, location: DiskLocation) {
+    pub fn record_local_location_and_mark_up(&mut self, location: DiskLocation) {
         self.last_up_at.insert(location.disk, Instant::now());
         self.record_location_unless_older(location);
     }
@@ -494,7 +507,7 @@ impl PeerTable {
 
     /// Returns `Some` if a node that is up reports the replica as stopped. The value is `true` if the replica failed on
     /// data that all replicas of its Raft group share.
-    pub fn stopped_replica_is_broken(&self, group: GroupId, replica: ReplicaId) -> Option<bool> {
+    pub fn broken_flag_if_replica_stopped(&self, group: GroupId, replica: ReplicaId) -> Option<bool> {
         let up = self.nodes.values().filter(|peer| peer.is_up());
         let mut ended = up.flat_map(|peer| &peer.disks).flat_map(|disk| &disk.ended);
         ended.find(|ended| (ended.group, ended.replica) == (group, replica)).map(|ended| ended.broken)

@@ -34,10 +34,10 @@ fn heartbeat(node: u64, session: u64, disks: &[(u8, u64)]) -> FullHeartbeat {
 #[test]
 fn a_disk_that_moved_is_found_where_it_started_last() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
-    peers.process_heartbeat(&heartbeat(3, 1, &[(7, 4)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(3, 1, &[(7, 4)]), true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node3:1");
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node3:1");
     assert!(peers.refused_nodes()[0].why.contains("older copy"));
 }
@@ -48,7 +48,9 @@ fn the_most_recently_elected_of_two_claimed_leaders_wins() {
     let group = GroupId(1);
     for (replica, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2), (3, 7, 3), (2, 7, 3)] {
         let lead = LeaderClaim { group, term, replica: ReplicaId(replica), disk: disk_id(replica as u8) };
-        peers.process_heartbeat(&FullHeartbeat { leads: vec![lead], ..heartbeat(10 - replica, 1, &[]) }, true).unwrap();
+        peers
+            .update_peer_from_heartbeat(&FullHeartbeat { leads: vec![lead], ..heartbeat(10 - replica, 1, &[]) }, true)
+            .unwrap();
         assert_eq!(peers.reported_leader(group), Some((ReplicaId(believed), disk_id(believed as u8))));
     }
     assert_eq!(peers.reported_leader(GroupId(2)), None);
@@ -57,14 +59,14 @@ fn the_most_recently_elected_of_two_claimed_leaders_wins() {
 #[test]
 fn a_copy_of_a_disk_and_a_node_that_runs_twice_are_refused() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
     let mut copy = heartbeat(3, 1, &[(7, 3)]);
     copy.disks[0].lives[2].instance = 5;
-    peers.process_heartbeat(&copy, true).unwrap();
+    peers.update_peer_from_heartbeat(&copy, true).unwrap();
     assert_eq!((peers.remote_disk_addresses()[&disk_id(7)].as_str(), peers.refused_nodes().len()), ("node2:1", 1));
     // After a restart the copy is still rejected, and so are its messages.
     copy.disks[0].lives.push(Incarnation { incarnation: 4, instance: 6 });
-    peers.process_heartbeat(&copy, true).unwrap();
+    peers.update_peer_from_heartbeat(&copy, true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node2:1");
     let check_sender =
         |incarnation, instance| peers.check_sender_incarnation(disk_id(7), Incarnation { incarnation, instance });
@@ -73,34 +75,37 @@ fn a_copy_of_a_disk_and_a_node_that_runs_twice_are_refused() {
     assert_eq!(check_sender(3, 5), Err(StaleContextError::OldDisk(disk_id(7))));
     assert_eq!(check_sender(4, 6), Err(StaleContextError::UnknownLife(disk_id(7))));
     assert_eq!(
-        peers.process_heartbeat(&heartbeat(2, 9, &[(7, 4)]), false),
+        peers.update_peer_from_heartbeat(&heartbeat(2, 9, &[(7, 4)]), false),
         Err(HeartbeatConflict::SameNode(NodeId(2)))
     );
-    assert_eq!(peers.process_heartbeat(&heartbeat(1, 2, &[]), false), Err(HeartbeatConflict::SameNode(NodeId(1))));
-    assert_eq!(peers.process_heartbeat(&heartbeat(1, 1, &[]), true), Ok(()));
+    assert_eq!(
+        peers.update_peer_from_heartbeat(&heartbeat(1, 2, &[]), false),
+        Err(HeartbeatConflict::SameNode(NodeId(1)))
+    );
+    assert_eq!(peers.update_peer_from_heartbeat(&heartbeat(1, 1, &[]), true), Ok(()));
 }
 
 #[test]
 fn a_node_may_change_its_address_as_soon_as_its_previous_process_has_exited() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
     let moved = heartbeat(2, 9, &[(7, 4)]);
     assert_eq!(peers.conflicting_process(&moved), Some(("node2:1".to_owned(), 1)));
     peers.record_process_exit(NodeId(2), 5);
     assert_eq!(
-        peers.process_heartbeat(&moved, false),
+        peers.update_peer_from_heartbeat(&moved, false),
         Err(HeartbeatConflict::SameNode(NodeId(2))),
         "another session has exited"
     );
     peers.record_process_exit(NodeId(2), 1);
-    assert_eq!(peers.process_heartbeat(&moved, false), Ok(()));
+    assert_eq!(peers.update_peer_from_heartbeat(&moved, false), Ok(()));
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], moved.node.address);
 }
 
 #[test]
 fn a_disk_of_this_node_is_silent_since_it_was_last_up_and_not_since_it_was_opened() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.record_local_disk_up(disk_location(&incarnations(1)));
+    peers.record_local_location_and_mark_up(disk_location(&incarnations(1)));
     let hour = Duration::from_secs(60 * 60);
     peers.last_up_at.insert(disk_id(7), Instant::now().checked_sub(hour).unwrap());
     assert!(peers.time_since_last_up(disk_id(7)) >= hour);
@@ -111,10 +116,10 @@ fn a_disk_of_this_node_is_silent_since_it_was_last_up_and_not_since_it_was_opene
 #[test]
 fn an_incoming_heartbeat_locates_a_node_but_does_not_mark_it_up() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), false).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), false).unwrap();
     assert!(peers.remote_disks_up().is_empty());
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "node2:1");
-    peers.process_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
+    peers.update_peer_from_heartbeat(&heartbeat(2, 1, &[(7, 3)]), true).unwrap();
     assert!(peers.remote_disks_up().contains(&disk_id(7)));
 }
 
@@ -130,14 +135,14 @@ fn second_hand_reports_spread_addresses_but_not_new_incarnations() {
     };
     let mut report = heartbeat(2, 1, &[]);
     report.places = vec![place(5, "new")];
-    peers.process_heartbeat(&report, true).unwrap();
+    peers.update_peer_from_heartbeat(&report, true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     report.places = vec![place(4, "old")];
-    peers.process_heartbeat(&report, true).unwrap();
+    peers.update_peer_from_heartbeat(&report, true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     // A newer incarnation must announce itself, but its address is contacted.
     report.places = vec![place(6, "newest")];
-    peers.process_heartbeat(&report, true).unwrap();
+    peers.update_peer_from_heartbeat(&report, true).unwrap();
     assert_eq!(peers.remote_disk_addresses()[&disk_id(7)], "new");
     assert!(peers.heartbeat_targets(&ClusterMap::default(), &[], "").contains("newest"));
 }
@@ -147,16 +152,16 @@ fn a_node_cannot_validate_its_own_stale_disk_through_its_location_list() {
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
     let mut report = heartbeat(2, 1, &[(7, 3)]);
     report.disks[0].synced = 900;
-    peers.process_heartbeat(&report, true).unwrap();
+    peers.update_peer_from_heartbeat(&report, true).unwrap();
     let mut image = heartbeat(2, 2, &[]);
     image.node.address = "node2:1".to_owned();
     let address = "node2:1".to_owned();
     let life = Incarnation { incarnation: 4, instance: 104 };
     image.places = vec![DiskLocation { disk: disk_id(7), node: NodeId(2), address, life, synced: 10 }];
-    peers.process_heartbeat(&image, true).unwrap();
+    peers.update_peer_from_heartbeat(&image, true).unwrap();
     image.disks = heartbeat(2, 2, &[(7, 4)]).disks;
     image.disks[0].began = 10;
-    peers.process_heartbeat(&image, true).unwrap();
+    peers.update_peer_from_heartbeat(&image, true).unwrap();
     assert_eq!((peers.refused_nodes().len(), peers.remote_disks_up().len()), (1, 0));
     assert_eq!(peers.check_sender_incarnation(disk_id(7), life), Err(StaleContextError::UnknownLife(disk_id(7))));
 }
@@ -186,10 +191,10 @@ fn a_local_disk_is_stale_if_peers_have_seen_a_newer_state() {
     };
     let stale_reason_after = |place: DiskLocation, lives: &[Incarnation], began| {
         let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-        peers.register_local_disk(self::disk_location(lives), lives, began);
+        peers.register_local_disk_up_or_stale(self::disk_location(lives), lives, began);
         let mut report = heartbeat(2, 1, &[]);
         report.places = vec![place];
-        peers.process_heartbeat(&report, true).unwrap();
+        peers.update_peer_from_heartbeat(&report, true).unwrap();
         peers.stale_copy_reason(disk_id(7)).is_some()
     };
     assert!(!stale_reason_after(place(2, 102, 900), &incarnations(3), 900));
@@ -205,13 +210,16 @@ fn a_local_disk_is_stale_if_peers_have_seen_a_newer_state() {
     assert!(!stale_reason_after(place(2, 102, 901), &incarnations(4)[2..], 60), "it was gone the time before");
     // What sibling disks remember also counts, as does the context of a request.
     let mut peers = PeerTable::new(NodeId(1), 1, vec![place(4, 104, 0)]);
-    peers.register_local_disk(self::disk_location(&incarnations(3)), &incarnations(3), 0);
+    peers.register_local_disk_up_or_stale(self::disk_location(&incarnations(3)), &incarnations(3), 0);
     assert!(peers.stale_copy_reason(disk_id(7)).is_some());
     let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
-    peers.register_local_disk(self::disk_location(&incarnations(3)), &incarnations(3), 0);
-    assert_eq!(peers.check_target_incarnation(disk_id(7), Incarnation { incarnation: 2, instance: 102 }), Ok(()));
+    peers.register_local_disk_up_or_stale(self::disk_location(&incarnations(3)), &incarnations(3), 0);
     assert_eq!(
-        peers.check_target_incarnation(disk_id(7), Incarnation { incarnation: 4, instance: 9 }),
+        peers.check_incarnation_or_mark_stale(disk_id(7), Incarnation { incarnation: 2, instance: 102 }),
+        Ok(())
+    );
+    assert_eq!(
+        peers.check_incarnation_or_mark_stale(disk_id(7), Incarnation { incarnation: 4, instance: 9 }),
         Err(StaleContextError::OldDisk(disk_id(7)))
     );
     assert!(peers.stale_copy_reason(disk_id(7)).is_some());
@@ -231,9 +239,9 @@ fn a_disk_that_lost_its_metadata_is_not_a_stale_copy_at_its_next_start() {
         hello
     };
     for (count, began, synced) in [(1, 0, 900), (2, 0, 50), (3, 60, 0), (4, 70, 80)] {
-        peers.process_heartbeat(&report(count, began, synced), true).unwrap();
+        peers.update_peer_from_heartbeat(&report(count, began, synced), true).unwrap();
         assert!(peers.refused_nodes().is_empty() && peers.remote_disks_up().contains(&disk_id(7)), "{count}");
     }
-    peers.process_heartbeat(&report(5, 79, 0), true).unwrap();
+    peers.update_peer_from_heartbeat(&report(5, 79, 0), true).unwrap();
     assert_eq!((peers.refused_nodes().len(), peers.remote_disks_up().len()), (1, 0));
 }

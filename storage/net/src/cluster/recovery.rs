@@ -102,7 +102,7 @@ impl RecoveryRecord {
     /// newest map that this node has seen. The root group may have lost its latest maps, so a newer `newest_map` is the
     /// starting point, unless it stems from another recovery. A Raft group is reduced to its surviving voter only if
     /// the map still lists that voter, or one of the lost maps added it.
-    pub fn apply_to_map(&self, root_map: &ClusterMap, newest_map: &ClusterMap) -> ClusterMap {
+    pub fn build_recovered_map(&self, root_map: &ClusterMap, newest_map: &ClusterMap) -> ClusterMap {
         let mut map = root_map.clone();
         if let Some(id) = self.generation
             && root_map.generation.last_recovery().is_none_or(|last| last.id != id)
@@ -119,12 +119,12 @@ impl RecoveryRecord {
                 map.layout.epoch = first;
             }
         }
-        self.keep_sole_voters(&mut map);
-        self.remove_lost_disks(&mut map);
+        self.reduce_groups_to_survivor(&mut map);
+        self.remove_lost_disks_and_empty_nodes(&mut map);
         map
     }
 
-    fn keep_sole_voters(&self, map: &mut ClusterMap) {
+    fn reduce_groups_to_survivor(&self, map: &mut ClusterMap) {
         for survivor in &self.alone {
             let voter = (survivor.replica, survivor.disk);
             let was_lost = map.generation.has_lost_epoch(controller::allocation_epoch(survivor.replica));
@@ -139,7 +139,7 @@ impl RecoveryRecord {
     }
 
     /// Marks the lost disks as removed, and drops nodes that have no disk left.
-    pub fn remove_lost_disks(&self, map: &mut ClusterMap) {
+    pub fn remove_lost_disks_and_empty_nodes(&self, map: &mut ClusterMap) {
         for disk in map.disks.iter_mut().filter(|disk| self.lost.contains(&disk.id)) {
             disk.state = DiskState::Removed;
         }
@@ -197,10 +197,10 @@ mod tests {
         let recovery = RecoveryRecord { alone, lost: vec![disk_id(2), disk_id(3)], generation: Some(7) };
         recovery.save(&paths[1]).unwrap();
         assert_eq!(RecoveryRecord::load(&paths), Some(recovery.clone()));
-        let changed = recovery.apply_to_map(&sample_map(), &sample_map());
+        let changed = recovery.build_recovered_map(&sample_map(), &sample_map());
         assert_eq!(changed.generation.last_recovery().map(|last| (last.id, last.last)), Some((7, Epoch(3))));
         assert_eq!(changed.epoch, Epoch(3 + EPOCH_GAP));
-        assert_eq!(recovery.apply_to_map(&changed, &sample_map()), changed, "once only");
+        assert_eq!(recovery.build_recovered_map(&changed, &sample_map()), changed, "once only");
         assert!(
             changed
                 .groups
@@ -219,7 +219,7 @@ mod tests {
         let alone = vec![sole_voter(GroupId(1), ReplicaId(9))];
         let recovery = RecoveryRecord { alone, lost: Vec::new(), generation: None };
         let map = sample_map();
-        assert_eq!(recovery.apply_to_map(&map, &map), map);
+        assert_eq!(recovery.build_recovered_map(&map, &map), map);
     }
 
     #[test]
@@ -228,18 +228,18 @@ mod tests {
         newest_map.groups[0].replicas[0].0 = ReplicaId(9 << 16);
         let survivor = sole_voter(ROOT_GROUP, ReplicaId(9 << 16));
         let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
-        let changed = recovery.apply_to_map(&sample_map(), &newest_map);
+        let changed = recovery.build_recovered_map(&sample_map(), &newest_map);
         assert_eq!(changed.epoch, Epoch(9 + EPOCH_GAP));
         assert_eq!(changed.groups[0].replicas, [(ReplicaId(9 << 16), disk_id(1))]);
         // A map from another recovery is not used as the base: that is a different cluster.
         let other = RecoveryRecord { alone: Vec::new(), lost: Vec::new(), generation: Some(2) }
-            .apply_to_map(&newest_map, &newest_map);
-        assert_eq!(recovery.apply_to_map(&sample_map(), &other).epoch, Epoch(3 + EPOCH_GAP));
+            .build_recovered_map(&newest_map, &newest_map);
+        assert_eq!(recovery.build_recovered_map(&sample_map(), &other).epoch, Epoch(3 + EPOCH_GAP));
         // The voter was allotted by a lost map, so no surviving map lists it.
         let survivor = sole_voter(ROOT_GROUP, ReplicaId(12 << 16));
         let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
         assert_eq!(
-            recovery.apply_to_map(&sample_map(), &newest_map).groups[0].replicas,
+            recovery.build_recovered_map(&sample_map(), &newest_map).groups[0].replicas,
             [(ReplicaId(12 << 16), disk_id(1))]
         );
         assert!(
@@ -257,12 +257,12 @@ mod tests {
         newest_map.layout.shards = Some(ShardTable { scheme: ErasureScheme::new(2, 2).unwrap(), table });
         let recovery = RecoveryRecord { alone: Vec::new(), lost: vec![disk_id(2)], generation: Some(1) };
         let root_map = ClusterMap { cluster: newest_map.cluster, ..sample_map() };
-        let recovered = root_map.to_successor(recovery.apply_to_map(&root_map, &newest_map)).unwrap();
+        let recovered = root_map.to_successor(recovery.build_recovered_map(&root_map, &newest_map)).unwrap();
         assert_eq!(recovered.layout.shards, newest_map.layout.shards);
         let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
         assert_eq!([recovered.epoch, recovered.layout.assignment_epoch(&chunk)], [Epoch(9 + EPOCH_GAP); 2]);
         assert_eq!(
-            recovery.apply_to_map(&root_map, &root_map).layout,
+            recovery.build_recovered_map(&root_map, &root_map).layout,
             root_map.layout,
             "older releases can still read the map"
         );

@@ -94,19 +94,19 @@ pub struct HeartbeatChanges {
 }
 
 impl RelayState {
-    fn is_complete_relay(&self) -> bool {
+    fn has_relayed_for_liveness_timeout(&self) -> bool {
         self.relay_since.is_some_and(|since| since.elapsed() >= LIVENESS_TIMEOUT)
     }
 
     /// Whether this node may not have heard from every node that is up.
     pub(super) fn has_partial_view(&self) -> bool {
-        self.is_active && !self.is_complete_relay()
+        self.is_active && !self.has_relayed_for_liveness_timeout()
     }
 
     /// Whether no relay can tell this node which nodes are down.
     fn is_cut_off_from_relays(&self) -> bool {
         let is_current = |source: &RelayFeedState| source.is_complete && source.read_at.elapsed() < LIVENESS_TIMEOUT;
-        !self.is_complete_relay() && !self.relay_feeds.values().any(is_current)
+        !self.has_relayed_for_liveness_timeout() && !self.relay_feeds.values().any(is_current)
     }
 
     /// Appends a node's entry to the feed, unless the feed has it already.
@@ -132,7 +132,7 @@ impl PeerTable {
 
     /// Begins a round of heartbeats: adopts this node's role in `map`, and expires old reports. Returns the targets, or
     /// `None` if the cluster is a full mesh.
-    pub fn begin_heartbeat_round(
+    pub fn update_relay_role_and_pick_targets(
         &mut self,
         map: &ClusterMap,
         level: ClusterLevel,
@@ -159,7 +159,7 @@ impl PeerTable {
         relaying.watched_nodes = &relays | &heartbeat_plan::raft_peers(map, self.own_node);
         relaying.relay_since = relays.contains(&self.own_node).then(|| relaying.relay_since.unwrap_or(now));
         relaying.relay_feeds.retain(|_, source| source.read_at.elapsed() < LIVENESS_TIMEOUT);
-        self.expire_silent_nodes();
+        self.refresh_liveness_and_publish_down();
 
         let mut nodes = heartbeat_plan::heartbeat_targets(map, level, self.own_node, rng);
         let probes = self.relaying.links.iter().filter(|(_, link)| link.needs_probe).map(|(node, _)| *node);
@@ -212,7 +212,7 @@ impl PeerTable {
     }
 
     /// Applies the passage of time to every node.
-    fn expire_silent_nodes(&mut self) {
+    fn refresh_liveness_and_publish_down(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node in nodes {
             self.update_presumed_liveness(node);
@@ -266,7 +266,7 @@ impl PeerTable {
             RelayFeed {
                 cursor: SessionVersion { session: own_state.session, number: relaying.last_position },
                 is_full,
-                is_complete: relaying.is_complete_relay(),
+                is_complete: relaying.has_relayed_for_liveness_timeout(),
                 entries: relaying.feed.range(after + 1..).map(|(_, entry)| entry.clone()).collect(),
             }
         });
@@ -333,7 +333,8 @@ impl PeerTable {
                 if is_outdated { Some(summary.hello.clone()) } else { summary.to_full_heartbeat(beat) }
             && !self.needs_relay_check(&node_state)
         {
-            let rejected = self.record_node_state(&node_state, summary.clone(), is_alive, &mut changes)?;
+            let rejected =
+                self.record_node_and_list_stale_disks(&node_state, summary.clone(), is_alive, &mut changes)?;
             let up = self.is_node_responding(node);
             self.relaying.publish_to_feed(RelayFeedEntry { summary, up, rejected });
         }
@@ -359,7 +360,7 @@ impl PeerTable {
     }
 
     /// Records a node's state, and returns those of its disks that are stale copies.
-    fn record_node_state(
+    fn record_node_and_list_stale_disks(
         &mut self,
         node_state: &FullHeartbeat,
         summary: Arc<NodeSummary>,
@@ -376,7 +377,7 @@ impl PeerTable {
         if previous.is_none_or(|peer| peer.leads != node_state.leads) {
             changes.groups.extend(node_state.leads.iter().map(|lead| lead.group));
         }
-        self.process_heartbeat(node_state, is_alive)?;
+        self.update_peer_from_heartbeat(node_state, is_alive)?;
         let link = self.relaying.links.entry(node).or_default();
         (link.summary, link.stale_disks) = (Some(summary), rejected.clone());
         self.update_presumed_liveness(node);
@@ -404,7 +405,7 @@ impl PeerTable {
         for entry in &feed.entries {
             let node = entry.summary.node();
             if node != self.own_node {
-                self.apply_feed_entry(entry, changes);
+                self.apply_feed_entry_or_flag_probe(entry, changes);
                 self.update_presumed_liveness(node);
                 changes
                     .disks
@@ -414,7 +415,7 @@ impl PeerTable {
     }
 
     /// Adopts a relayed summary if it is news. It has the disks' histories, so it is checked like the node's own word.
-    fn apply_feed_entry(&mut self, entry: &RelayFeedEntry, changes: &mut HeartbeatChanges) {
+    fn apply_feed_entry_or_flag_probe(&mut self, entry: &RelayFeedEntry, changes: &mut HeartbeatChanges) {
         let node = entry.summary.node();
         let version = entry.summary.version();
         let known = self.relaying.links.get(&node).and_then(|link| Some(link.summary.as_ref()?.version()));
@@ -439,7 +440,7 @@ impl PeerTable {
         }
         if is_doubtful
             || is_heard_directly
-            || self.record_node_state(&node_state, entry.summary.clone(), false, changes).is_err()
+            || self.record_node_and_list_stale_disks(&node_state, entry.summary.clone(), false, changes).is_err()
         {
             self.relaying.links.entry(node).or_default().needs_probe = true;
         }

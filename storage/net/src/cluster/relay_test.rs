@@ -122,13 +122,14 @@ impl RelayTestCluster {
     }
 
     fn run_round(&mut self, from: usize) {
-        let Some(targets) = self.peers[from].begin_heartbeat_round(&self.map, ClusterLevel::V3, &[], &mut self.random)
+        let Some(targets) =
+            self.peers[from].update_relay_role_and_pick_targets(&self.map, ClusterLevel::V3, &[], &mut self.random)
         else {
             for to in self.live_nodes().into_iter().filter(|to| *to != from) {
                 let request =
                     FullHeartbeat { places: self.peers[from].disk_locations(), ..self.heartbeats[from].clone() };
-                self.peers[to].process_heartbeat(&request, false).unwrap();
-                self.peers[from].process_heartbeat(&self.heartbeats[to], true).unwrap();
+                self.peers[to].update_peer_from_heartbeat(&request, false).unwrap();
+                self.peers[from].update_peer_from_heartbeat(&self.heartbeats[to], true).unwrap();
             }
             self.up[from] = self.peers[from].remote_disks_up();
             return;
@@ -172,7 +173,7 @@ impl RelayTestCluster {
             (report.lives, report.began) = (Incarnation::history_with_new_incarnation(&report.lives, 0), report.synced);
         }
         for (place, report) in disk_locations(own).into_iter().zip(&own.disks) {
-            self.peers[node].register_local_disk(place, &report.lives, report.began);
+            self.peers[node].register_local_disk_up_or_stale(place, &report.lives, report.began);
         }
         self.dead.remove(&node);
     }

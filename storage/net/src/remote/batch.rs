@@ -45,14 +45,14 @@ impl<Q: Send + 'static, A: Send + 'static> QueryBatcher<Q, A> {
             return send(vec![query]).await.pop();
         }
         let (reply, response) = oneshot::channel();
-        if let Some(batch) = self.add_to_batch((query, reply)) {
-            tokio::spawn(send_batch(self.slots.clone(), batch, send));
+        if let Some(batch) = self.join_batch_or_start_new((query, reply)) {
+            tokio::spawn(wait_for_slot_and_send_batch(self.slots.clone(), batch, send));
         }
         response.await.ok()
     }
 
     /// Adds a query to the newest batch. If that batch is full or closed, starts a new one and returns it to be sent.
-    fn add_to_batch(&self, mut pending: PendingQuery<Q, A>) -> Option<mpsc::Receiver<PendingQuery<Q, A>>> {
+    fn join_batch_or_start_new(&self, mut pending: PendingQuery<Q, A>) -> Option<mpsc::Receiver<PendingQuery<Q, A>>> {
         let mut newest = self.open_batch.lock();
         if let Some(batch) = newest.as_ref() {
             pending = batch.try_send(pending).err()?.into_inner();
@@ -63,7 +63,7 @@ impl<Q: Send + 'static, A: Send + 'static> QueryBatcher<Q, A> {
     }
 }
 
-async fn send_batch<Q, A, F: Future<Output = Vec<A>>>(
+async fn wait_for_slot_and_send_batch<Q, A, F: Future<Output = Vec<A>>>(
     slots: Arc<Semaphore>,
     mut batch: mpsc::Receiver<PendingQuery<Q, A>>,
     send: impl FnOnce(Vec<Q>) -> F,

@@ -155,22 +155,22 @@ async fn a_certificate_follows_its_clock_and_clock_skew_is_distinguished_from_a_
         [&secret, &secret, &ClusterSecret::random()].map(|of| ClusterCredentials::new(of, None).unwrap());
     let server = serve(node.clone()).await;
     let now = now_ms();
-    assert!(Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + 60_000)));
+    assert!(Arc::ptr_eq(&node.tls_config_renewing_if_due(now), &node.tls_config_renewing_if_due(now + 60_000)));
     assert!(
-        !Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + HOUR_MS / 2)),
+        !Arc::ptr_eq(&node.tls_config_renewing_if_due(now), &node.tls_config_renewing_if_due(now + HOUR_MS / 2)),
         "it is renewed long before it ends"
     );
     for wrong in [now + 25 * HOUR_MS, now - 25 * HOUR_MS] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let tls = TlsAcceptor::from(node.tls_config_at(wrong).server_config(&[b"h2"]));
+        let tls = TlsAcceptor::from(node.tls_config_renewing_if_due(wrong).server_config(&[b"h2"]));
         tokio::spawn(async move { tls.accept(listener.accept().await.unwrap().0).await });
         assert_refused(
             RpcClient::new(member.clone(), "test", RpcProtocol::Http2).fetch_ballot(&address).await,
             "clocks",
         );
         for protocol in ENCRYPTED {
-            node.tls_config_at(wrong);
+            node.tls_config_renewing_if_due(wrong);
             fetch_ballot(&server, &member, protocol).await.expect("the first handshake by the right time");
             assert_refused(fetch_ballot(&server, &outsider, protocol).await, "another cluster secret");
         }

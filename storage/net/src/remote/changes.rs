@@ -56,7 +56,7 @@ impl RpcClient {
     ///
     /// # Errors
     /// See [`RpcError`].
-    pub async fn fetch_newer_map(
+    pub async fn fetch_newer_map_or_keep_known(
         &self,
         address: &str,
         known_map: &Arc<ClusterMap>,
@@ -80,7 +80,7 @@ impl RpcClient {
         freshness: MapFreshness,
     ) -> Result<RoutingView, RpcError> {
         if self.active_level() >= ClusterLevel::V3 {
-            match self.fetch_view_changes(address, freshness).await {
+            match self.fetch_view_via_changes_and_cache(address, freshness).await {
                 // The whole view is available even after a recovery of the cluster.
                 Err(RpcError::Typed { .. } | RpcError::Refused(_)) => {}
                 result => return result,
@@ -89,7 +89,11 @@ impl RpcClient {
         self.fetch_view(address).await
     }
 
-    async fn fetch_view_changes(&self, address: &str, freshness: MapFreshness) -> Result<RoutingView, RpcError> {
+    async fn fetch_view_via_changes_and_cache(
+        &self,
+        address: &str,
+        freshness: MapFreshness,
+    ) -> Result<RoutingView, RpcError> {
         let known_map = self.view.read().map.clone();
         let cached = self.routes.lock().clone();
         let map = MapRequest { known: Some(known_map.epoch), freshness };

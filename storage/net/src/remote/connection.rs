@@ -157,7 +157,8 @@ impl NodeConnector {
                 RequestSender::handshake_http2(stream, address).await
             }
             RpcProtocol::Http3 => {
-                let tls = self.credentials.tls_config_at(now_ms()).client_config(RpcProtocol::Http3.alpn());
+                let tls =
+                    self.credentials.tls_config_renewing_if_due(now_ms()).client_config(RpcProtocol::Http3.alpn());
                 Ok(RequestSender::Http3(self.endpoints.connect(address, &self.server_name, tls).await?))
             }
         }
@@ -171,7 +172,7 @@ impl NodeConnector {
     ) -> Result<Box<TlsStream<BufReader<TcpStream>>>, TransportError> {
         let stream = BufReader::with_capacity(TLS_READ_BUFFER_LEN, connect_tcp(address).await?);
         let name = ServerName::try_from(self.server_name.clone())?;
-        let tls = self.credentials.tls_config_at(now_ms()).client_config(protocol.alpn());
+        let tls = self.credentials.tls_config_renewing_if_due(now_ms()).client_config(protocol.alpn());
         let mut stream = Box::new(TlsConnector::from(tls).connect(name, stream).await?);
         stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BUFFER_LEN));
         Ok(stream)

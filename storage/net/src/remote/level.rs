@@ -18,14 +18,14 @@ const RAISE_LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 impl RpcClient {
     /// Fetches a node's cluster levels, after raising them to `raise_to` if that is given. See
     /// [`cairn_storage_api::client::ClusterDisks::level_report`].
-    pub async fn fetch_level_report(
+    pub async fn raise_or_fetch_levels(
         &self,
         map: &ClusterMap,
         node: NodeId,
         raise_to: Option<UpgradeLevels>,
     ) -> Result<Option<LevelReport>, ServiceError> {
         let address = self.node_address(map, node).ok_or(ServiceError::Unavailable)?;
-        let report = self.fetch_level_report_at(&address, raise_to).await?;
+        let report = self.raise_or_fetch_levels_at(&address, raise_to).await?;
         if let Some(report) = &report {
             if (report.cluster, report.node) != (map.cluster, node) {
                 return Err(ServiceError::Unavailable);
@@ -43,14 +43,14 @@ impl RpcClient {
     /// Learns the cluster level from the node at `address`, which must be known to belong to this cluster.
     pub(super) async fn refresh_level(&self, address: &str) -> Result<(), RpcError> {
         if self.active_level() < ClusterLevel::NEWEST
-            && let Some(report) = self.fetch_level_report_at(address, None).await?
+            && let Some(report) = self.raise_or_fetch_levels_at(address, None).await?
         {
             self.active_level.fetch_max(report.levels.active.0, Ordering::AcqRel);
         }
         Ok(())
     }
 
-    async fn fetch_level_report_at(
+    async fn raise_or_fetch_levels_at(
         &self,
         address: &str,
         raise_to: Option<UpgradeLevels>,

@@ -64,11 +64,11 @@ impl LeaderCache {
 impl RpcClient {
     fn cached_leader(&self, group: GroupId) -> Option<(DiskId, String)> {
         let disk = *self.leaders.lock().leader_disks.get(&group)?;
-        Some((disk, self.usable_leader_address(disk)?))
+        Some((disk, self.claim_leader_attempt_address(disk)?))
     }
 
     /// Returns the address of the leader on `disk`, unless a request to that leader has failed recently.
-    fn usable_leader_address(&self, disk: DiskId) -> Option<String> {
+    fn claim_leader_attempt_address(&self, disk: DiskId) -> Option<String> {
         match self.leaders.lock().failed_at.get_mut(&disk) {
             Some(at) if at.elapsed() <= FAILED_LEADER_BACKOFF => return None,
             // Restart the backoff, so that only this request probes whether the leader is back.
@@ -93,7 +93,7 @@ impl RpcClient {
 
     /// Sends a request to the Raft group's leader, and on failure to each node in turn. Sends the same bytes each time,
     /// so a command keeps its operation id.
-    async fn send_to_group<A: DeserializeOwned>(
+    async fn send_to_leader_or_any_node<A: DeserializeOwned>(
         &self,
         group: GroupId,
         target: &str,
@@ -104,13 +104,13 @@ impl RpcClient {
         if let Some((disk, address)) = &leader {
             let attempt =
                 tokio::time::timeout(LEADER_TIMEOUT, self.post_to_node(address, group, target, &request_body)).await;
-            if let Some(response) =
-                self.record_leader_result(*disk, attempt.ok().map(|response| response.map_err(ServiceError::from)))
+            if let Some(response) = self
+                .record_and_keep_final_result(*disk, attempt.ok().map(|response| response.map_err(ServiceError::from)))
             {
                 return response;
             }
         }
-        Box::pin(self.try_all_nodes(group, target, request_body, started, leader)).await
+        Box::pin(self.retry_across_nodes(group, target, request_body, started, leader)).await
     }
 
     /// Sends a `Query::Object` to the Raft group's leader. These queries are sent in batches, but each times out and
@@ -129,7 +129,7 @@ impl RpcClient {
         }
         let request_body =
             wire::encode(&Query::from(query)).map_err(|error| ServiceError::Refused(error.to_string()))?;
-        Box::pin(self.try_all_nodes(group, &path::query(group), request_body, started, leader)).await
+        Box::pin(self.retry_across_nodes(group, &path::query(group), request_body, started, leader)).await
     }
 
     /// Sends a batched object lookup only to the leader on `disk`, for a caller that tracks leaders itself. Returns
@@ -140,7 +140,7 @@ impl RpcClient {
         group: GroupId,
         query: &ObjectQuery,
     ) -> Option<Result<QueryResponse, ServiceError>> {
-        self.look_up_in_batch(disk, self.usable_leader_address(disk)?, group, query).await
+        self.look_up_in_batch(disk, self.claim_leader_attempt_address(disk)?, group, query).await
     }
 
     /// Returns the disk that got the Raft group's last batch of lookups, if it responded as the leader and has not
@@ -168,7 +168,7 @@ impl RpcClient {
             })
         };
         let attempt = tokio::time::timeout(LEADER_TIMEOUT, batcher.submit(query.clone(), send)).await;
-        self.record_leader_result(disk, attempt.ok().flatten())
+        self.record_and_keep_final_result(disk, attempt.ok().flatten())
     }
 
     async fn send_lookup_batch(
@@ -188,7 +188,7 @@ impl RpcClient {
 
     /// Returns a leader's result if it is final: a success, `Busy` or `Full`. Otherwise marks the leader as failed and
     /// returns `None`, so that other nodes are tried.
-    fn record_leader_result<A>(
+    fn record_and_keep_final_result<A>(
         &self,
         disk: DiskId,
         response: Option<Result<A, ServiceError>>,
@@ -204,7 +204,7 @@ impl RpcClient {
     /// Sends a request to each node in turn until one handles it. A node that rejects this process's authentication,
     /// usually because its clock is wrong, is skipped. The authentication error is returned only if all nodes report
     /// one.
-    async fn try_all_nodes<A: DeserializeOwned>(
+    async fn retry_across_nodes<A: DeserializeOwned>(
         &self,
         group: GroupId,
         target: &str,
@@ -233,7 +233,7 @@ impl RpcClient {
                 }
                 let is_auth_failure = matches!(failure, RpcError::Unauthorized(_));
                 match ServiceError::from(failure) {
-                    ServiceError::Unavailable => self.try_node_last(address),
+                    ServiceError::Unavailable => self.demote_node(address),
                     error if is_auth_failure => auth_failures.push((address.clone(), error)),
                     error => return Err(error),
                 }
@@ -259,7 +259,7 @@ impl MetaService for RemoteCluster {
     fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
         async move {
             let request_body = wire::encode(&envelope).map_err(|error| ServiceError::Refused(error.to_string()))?;
-            self.0.send_to_group(group, &path::command(group), request_body).await
+            self.0.send_to_leader_or_any_node(group, &path::command(group), request_body).await
         }
         .boxed()
     }
@@ -271,7 +271,7 @@ impl MetaService for RemoteCluster {
             }
             query => async move {
                 let request_body = wire::encode(&query).map_err(|error| ServiceError::Refused(error.to_string()))?;
-                self.0.send_to_group(group, &path::query(group), request_body).await
+                self.0.send_to_leader_or_any_node(group, &path::query(group), request_body).await
             }
             .boxed(),
         }

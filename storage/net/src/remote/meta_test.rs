@@ -38,7 +38,7 @@ async fn a_node_that_rejects_authentication_is_skipped() {
     let skewed = start_fake_node(StatusCode::UNAUTHORIZED, Vec::new()).await;
     let healthy = start_fake_node(StatusCode::OK, wire::encode(&7u32).unwrap()).await;
     let remote = client_for(&[&skewed, &healthy]);
-    assert_eq!(remote.send_to_group::<u32>(GROUP, "/", Vec::new()).await.unwrap(), 7);
+    assert_eq!(remote.send_to_leader_or_any_node::<u32>(GROUP, "/", Vec::new()).await.unwrap(), 7);
     assert_eq!(remote.addresses_by_preference(), [healthy, skewed], "it is asked last for a while");
 }
 
@@ -47,12 +47,15 @@ async fn the_error_is_refused_only_if_all_nodes_reject_authentication() {
     let skewed = start_fake_node(StatusCode::UNAUTHORIZED, Vec::new()).await;
     // A call that runs out of time returns `Unavailable` instead.
     assert!(matches!(
-        client_for(&[&skewed]).send_to_group::<u32>(GROUP, "/", Vec::new()).await,
+        client_for(&[&skewed]).send_to_leader_or_any_node::<u32>(GROUP, "/", Vec::new()).await,
         Err(ServiceError::Refused(_))
     ));
     let down = "127.0.0.1:1".to_owned();
     let both = client_for(&[&skewed, &down]);
-    assert!(matches!(both.send_to_group::<u32>(GROUP, "/", Vec::new()).await, Err(ServiceError::Unavailable)));
+    assert!(matches!(
+        both.send_to_leader_or_any_node::<u32>(GROUP, "/", Vec::new()).await,
+        Err(ServiceError::Unavailable)
+    ));
 }
 
 #[tokio::test]
@@ -76,7 +79,7 @@ async fn requests_go_to_the_leader_unless_it_hangs() {
     let first = start_fake_node(StatusCode::OK, wire::encode(&1u32).unwrap()).await;
     let leader = start_fake_node(StatusCode::OK, wire::encode(&2u32).unwrap()).await;
     let remote = client_for(&[&first]);
-    let submit = async |group| remote.send_to_group::<u32>(group, "/", Vec::new()).await.unwrap();
+    let submit = async |group| remote.send_to_leader_or_any_node::<u32>(group, "/", Vec::new()).await.unwrap();
     remote.set_disk_locations([(LEADER, leader)].into(), &[]);
     assert_eq!([submit(GROUP).await, submit(GROUP).await, submit(GroupId(2)).await], [1, 2, 1]);
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

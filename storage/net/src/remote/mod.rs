@@ -313,7 +313,7 @@ impl RpcClient {
         let mut addresses = resolve_addresses(names).await;
         let seeds = self.poll_seeds(&addresses).await;
         let seed = seeds.best_seed().ok_or_else(|| seeds.summary_error())?;
-        if let Some(problem) = seeds.reason_to_avoid(seed, names) {
+        if let Some(problem) = seeds.wrong_cluster_problem(seed, names) {
             return Err(RpcError::Typed { code: message::WRONG_CLUSTER_CODE.to_owned(), text: problem.to_string() });
         }
         seeds.log_foreign_seeds(seed);
@@ -331,7 +331,7 @@ impl RpcClient {
         for address in self.addresses_by_preference() {
             let view = self.fetch_current_view(&address, freshness).await;
             if view.as_ref().is_ok_and(|view| !has_root_majority(view, None)) {
-                self.try_node_last(&address);
+                self.demote_node(&address);
             }
             match view {
                 Ok(view) => match self.adopt_view(&address, view) {
@@ -341,7 +341,7 @@ impl RpcClient {
                 Err(error @ RpcError::Unauthorized(_)) => auth_failure = Some(error),
                 Err(error) => failure = Some(error),
             }
-            self.try_node_last(&address);
+            self.demote_node(&address);
         }
         // Report an authentication failure only if all nodes rejected this process.
         Err(failure.or(auth_failure).unwrap_or_else(|| RpcError::NotSent("no node address is known".to_owned())))
@@ -390,7 +390,7 @@ impl RpcClient {
         nodes
     }
 
-    fn try_node_last(&self, address: &str) {
+    fn demote_node(&self, address: &str) {
         self.demoted_at.lock().insert(address.to_owned(), Instant::now());
     }
 
@@ -465,7 +465,7 @@ impl ClusterDisks for RemoteCluster {
         node: NodeId,
         raise_to: Option<UpgradeLevels>,
     ) -> BoxFuture<'_, Result<Option<LevelReport>, ServiceError>> {
-        async move { self.0.fetch_level_report(&self.map(), node, raise_to).await }.boxed()
+        async move { self.0.raise_or_fetch_levels(&self.map(), node, raise_to).await }.boxed()
     }
 
     fn scarce_memory(&self, node: NodeId) -> BoxFuture<'_, Vec<String>> {

@@ -122,7 +122,7 @@ impl RpcConnectionPool {
         lane: ConnectionLane,
     ) -> (PendingConnection, Arc<Semaphore>, Arc<BulkPool>) {
         let mut state = self.state.lock();
-        state.close_idle();
+        state.close_idle_if_due();
         let RpcPoolState { lanes, dedicated, .. } = &mut *state;
         let mut open = || {
             let node = dedicated
@@ -147,14 +147,14 @@ impl RpcConnectionPool {
 
 impl RpcPoolState {
     fn take_idle(&mut self, address: &str) -> Option<Arc<NodeConnection>> {
-        self.close_idle();
+        self.close_idle_if_due();
         let idle = self.idle.get_mut(address)?;
         let newest = idle.iter().rposition(|(connection, _)| connection.is_usable() && !connection.is_busy())?;
         Some(idle.remove(newest).0)
     }
 
     /// Drops connections that were not used recently. Requests in flight keep theirs.
-    fn close_idle(&mut self) {
+    fn close_idle_if_due(&mut self) {
         if self.last_idle_check.elapsed() < IDLE_CHECK_INTERVAL {
             return;
         }

@@ -24,7 +24,7 @@ pub(super) async fn poll_down_nodes(remote: Weak<RpcClient>) {
             pending = remote.down_node_addresses();
         }
         if let Some(address) = pending.pop_first()
-            && let Err(error) = remote.adopt_if_recovered(&address).await
+            && let Err(error) = remote.fetch_and_adopt_recovered_map(&address).await
         {
             tracing::trace!(address, %error, "failed to fetch the cluster map from a node that is down");
         }
@@ -44,7 +44,7 @@ impl RpcClient {
             .collect()
     }
 
-    async fn adopt_if_recovered(&self, address: &str) -> Result<(), RpcError> {
+    async fn fetch_and_adopt_recovered_map(&self, address: &str) -> Result<(), RpcError> {
         // Unlike `Self::fetch_view`, this does not avoid an unresponsive node, which would delay its return to service.
         let deadline = Instant::now() + VIEW_TIMEOUT;
         let response =

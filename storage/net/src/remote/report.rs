@@ -22,7 +22,7 @@ impl RpcClient {
         self.get_json(address, report::NODE_REPORT_PATH, REPORT_TIMEOUT).await
     }
 
-    /// See [`cairn_storage_api::client::Client::scarce_memory_parts`].
+    /// See [`cairn_storage_api::client::Client::fetch_scarce_memory_parts`].
     pub async fn fetch_scarce_memory(&self, map: &ClusterMap, node: NodeId) -> Vec<String> {
         let Some(address) = self.node_address(map, node) else { return Vec::new() };
         self.get_json(&address, path::SCARCE_MEMORY, VIEW_TIMEOUT).await.unwrap_or_default()

@@ -95,7 +95,7 @@ impl SeedResponses {
 
     /// Like [`Self::formation_mistake`], for a gateway that joins `names`. A gateway that names only the mistaken node may use it,
     /// so that its data can be copied out.
-    pub(super) fn reason_to_avoid(&self, seed: &SeedNode, names: &[String]) -> Option<ClusterProblem> {
+    pub(super) fn wrong_cluster_problem(&self, seed: &SeedNode, names: &[String]) -> Option<ClusterProblem> {
         let mistake =
             self.formation_mistake(seed).filter(|_| names.len() > 1 || self.foreign_seeds(seed).next().is_some());
         // The real cluster makes no claim if the node's address has changed, or its old entry was removed.
@@ -192,7 +192,9 @@ pub fn watch_for_mistaken_cluster(
                 if own_seed.as_ref().is_some_and(|own_seed| own_seed.formation.is_established()) {
                     break;
                 }
-                if let Some(problem) = own_seed.as_ref().and_then(|own_seed| seeds.reason_to_avoid(own_seed, &names)) {
+                if let Some(problem) =
+                    own_seed.as_ref().and_then(|own_seed| seeds.wrong_cluster_problem(own_seed, &names))
+                {
                     return Some(problem);
                 }
             }

@@ -45,9 +45,9 @@ fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_agains
         assert_eq!(seeds.formation_mistake(&seeds.members[0]).is_some(), is_mistake, "{case}");
         assert!(seeds.formation_mistake(&seeds.members[1]).is_none(), "{case}");
         assert_eq!(seeds.best_seed().unwrap().address, best, "{case}");
-        assert!(seeds.reason_to_avoid(seeds.best_seed().unwrap(), &[]).is_none(), "{case}");
+        assert!(seeds.wrong_cluster_problem(seeds.best_seed().unwrap(), &[]).is_none(), "{case}");
         let gateway_leaves = best == "seed2" && !seeds.members[0].formation.is_established();
-        assert_eq!(seeds.reason_to_avoid(&seeds.members[0], &[]).is_some(), gateway_leaves, "{case}");
+        assert_eq!(seeds.wrong_cluster_problem(&seeds.members[0], &[]).is_some(), gateway_leaves, "{case}");
     }
 }
 

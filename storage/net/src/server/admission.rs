@@ -82,8 +82,8 @@ pub(super) async fn admit_chunk_upload(
     request: Request,
     next: Next,
 ) -> RpcResult {
-    let claims = authenticate(&state, &request).map_err(auth_error_response)?;
-    claims.check_body(SignedBody::Chunk).map_err(auth_error_response)?;
+    let claims = authenticate(&state, &request).map_err(log_and_reject_auth_failure)?;
+    claims.check_body(SignedBody::Chunk).map_err(log_and_reject_auth_failure)?;
     check_caller(&state, &claims, &request)?;
     let _slot = match state.upload_slots.try_reserve(peer_address(&request), 1) {
         Some(slot) => Either::Left(slot),
@@ -119,7 +119,7 @@ async fn admit_with_buffered_body(
     next: Next,
 ) -> RpcResult {
     // Authenticate first, so that unauthenticated requests use neither slots nor memory.
-    let claims = authenticate(state, &request).map_err(auth_error_response)?;
+    let claims = authenticate(state, &request).map_err(log_and_reject_auth_failure)?;
     check_caller(state, &claims, &request)?;
     let declared_len = request.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
     let has_body = !axum::body::HttpBody::is_end_stream(request.body());
@@ -128,7 +128,7 @@ async fn admit_with_buffered_body(
     let spare = || state.spare_slots.try_take(parts.uri.path());
     let received = tokio::time::timeout(read_timeout, lane.admit_and_read_body(body, len, spare)).await;
     let (body, _permit) = received.map_err(|_| RpcRejection::timed_out("timed out reading the request body"))??;
-    claims.check_body(SignedBody::Small(&body)).map_err(auth_error_response)?;
+    claims.check_body(SignedBody::Small(&body)).map_err(log_and_reject_auth_failure)?;
     Ok(run_handler(Request::from_parts(parts, Body::from(body)), next).await)
 }
 
@@ -182,14 +182,14 @@ fn authenticate(state: &super::RpcServerState, request: &Request) -> Result<Sign
 
 pub(super) fn authenticate_with(verifier: &RpcVerifier, request: &Request) -> Result<SignedClaims, RpcAuthError> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-    let claims = verifier.verify(request.headers(), request.method(), target, now_ms())?;
+    let claims = verifier.verify_headers_and_reject_replay(request.headers(), request.method(), target, now_ms())?;
     if let Some(peer) = request.extensions().get::<ConnectionPeer>() {
         peer.mark_authenticated();
     }
     Ok(claims)
 }
 
-pub(super) fn auth_error_response(error: RpcAuthError) -> RpcRejection {
+pub(super) fn log_and_reject_auth_failure(error: RpcAuthError) -> RpcRejection {
     metrics::counter!("cairn_rpc_refused_total", "reason" => match error {
         RpcAuthError::Missing => "missing",
         RpcAuthError::Release => "release",

@@ -46,7 +46,7 @@ impl StoredChunk {
         }
         let unsent = Arc::new(Mutex::new(UnsentRange { range, buffers: buffers.into_iter(), reservation }));
         // A task, because the body is not polled while its receiver is stalled.
-        let monitor = AbortOnDropHandle::new(tokio::spawn(discard_when_slow(self.budget.clone(), unsent.clone())));
+        let monitor = AbortOnDropHandle::new(tokio::spawn(free_buffers_when_slow(self.budget.clone(), unsent.clone())));
         Ok(Body::new(LongRangeBody { chunk: self, unsent, reading: None, _monitor: monitor }))
     }
 
@@ -72,7 +72,7 @@ impl UnsentRange {
     }
 }
 
-async fn discard_when_slow(budget: Arc<PeerChunkBudget>, unsent: Arc<Mutex<UnsentRange>>) {
+async fn free_buffers_when_slow(budget: Arc<PeerChunkBudget>, unsent: Arc<Mutex<UnsentRange>>) {
     budget.wait_until_slow_and_contended(|| unsent.lock().range.start as usize).await;
     let mut unsent = unsent.lock();
     unsent.buffers = Vec::new().into_iter();

@@ -20,7 +20,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::listen::{AcceptState, ConnectionPeer, HANDSHAKE_TIMEOUT, RpcConnectionLimits, evict_unauthenticated};
+use super::listen::{
+    AcceptState, ConnectionPeer, HANDSHAKE_TIMEOUT, RpcConnectionLimits, evict_unauthenticated_if_full,
+};
 use crate::cluster::ClusterCredentials;
 use crate::wire::protocol::{MAX_CONNECTION_AGE, MAX_HEADERS_LEN, RpcProtocol};
 use crate::wire::quic::{self, ResetOnDrop};
@@ -42,8 +44,9 @@ pub(super) fn server_endpoint(socket: &UdpSocket, credentials: &ClusterCredentia
 
 /// Builds the server configuration with the current certificate.
 fn server_config(credentials: &ClusterCredentials) -> io::Result<ServerConfig> {
-    let tls =
-        QuicServerConfig::try_from(credentials.tls_config_at(now_ms()).server_config(&[RpcProtocol::Http3.alpn()]));
+    let tls = QuicServerConfig::try_from(
+        credentials.tls_config_renewing_if_due(now_ms()).server_config(&[RpcProtocol::Http3.alpn()]),
+    );
     let mut config = ServerConfig::with_crypto(Arc::new(tls.map_err(io::Error::other)?));
     config
         .transport_config(quic::transport_config())
@@ -78,7 +81,7 @@ pub(super) async fn accept_connections(endpoint: Endpoint, state: AcceptState) {
             MAX_CONNECTION_AGE,
             serve_connection(connecting, router.clone(), connection_peer.clone(), stop.clone()),
         ));
-        evict_unauthenticated(&mut unauthenticated, max_unauthenticated);
+        evict_unauthenticated_if_full(&mut unauthenticated, max_unauthenticated);
         unauthenticated.push_back((peer, connection_peer, task));
     }
     // Refuse new connections explicitly while draining: a timeout would cost the caller seconds.

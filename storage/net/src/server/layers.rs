@@ -45,14 +45,14 @@ fn log_response<B>(response: &Response<B>, latency: Duration, span: &Span) {
     let status = response.status().as_u16();
     let duration_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
     let error = || response.headers().get(message::ERROR_HEADER)?.to_str().ok();
-    if (latency >= SLOW_REQUEST_THRESHOLD || response.status().is_server_error()) && try_claim_warning() {
+    if (latency >= SLOW_REQUEST_THRESHOLD || response.status().is_server_error()) && claim_rate_limited_warning() {
         tracing::warn!(status, error = error(), duration_us, "an internal request was slow or failed");
     } else {
         tracing::debug!(status, error = error(), duration_us, "internal request");
     }
 }
 
-fn try_claim_warning() -> bool {
+fn claim_rate_limited_warning() -> bool {
     static LAST_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
     let mut last = LAST_WARNING.lock();
     last.take_if(|at| at.elapsed() >= WARNING_INTERVAL);

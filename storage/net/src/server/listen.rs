@@ -199,7 +199,7 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
                     let _ = timeout(protocol::MAX_CONNECTION_AGE, served).await;
                     drop(slot);
                 });
-                evict_unauthenticated(&mut unauthenticated, max_unauthenticated);
+                evict_unauthenticated_if_full(&mut unauthenticated, max_unauthenticated);
                 unauthenticated.push_back((peer.ip(), connection_peer, task.abort_handle()));
             }
             Err(error) => {
@@ -236,7 +236,7 @@ impl ConnectionPeer {
 
 /// If the limit of `limit` unauthenticated connections is reached, closes the oldest of them from the address that has
 /// the most.
-pub(super) fn evict_unauthenticated(
+pub(super) fn evict_unauthenticated_if_full(
     unauthenticated: &mut VecDeque<(IpAddr, ConnectionPeer, AbortHandle)>,
     limit: usize,
 ) {
@@ -267,7 +267,7 @@ async fn detect_and_accept_tls(stream: TcpStream, credentials: &ClusterCredentia
     match first {
         [TLS_FIRST_BYTE] => {
             let tls = credentials
-                .tls_config_at(now_ms())
+                .tls_config_renewing_if_due(now_ms())
                 .server_config(&[RpcProtocol::Http2.alpn(), RpcProtocol::Http1.alpn()]);
             let mut stream =
                 TlsAcceptor::from(tls).accept(BufReader::with_capacity(TLS_READ_BUFFER_LEN, stream)).await?;

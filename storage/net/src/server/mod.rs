@@ -246,7 +246,7 @@ pub fn waiting_router(ballot: Arc<Mutex<FormationBallot>>, secret: &ClusterSecre
         let verifier = verifier.clone();
         let ballot = ballot.clone();
         async move {
-            admission::authenticate_with(&verifier, &request).map_err(admission::auth_error_response)?;
+            admission::authenticate_with(&verifier, &request).map_err(admission::log_and_reject_auth_failure)?;
             let ballot = *ballot.lock();
             reply::encode_response(&ballot)
         }

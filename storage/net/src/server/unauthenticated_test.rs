@@ -207,9 +207,10 @@ async fn idle_unauthenticated_connections_do_not_lock_out_or_evict_members() {
 async fn begin_quic_handshake(node: SocketAddr, credentials: &ClusterCredentials) {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let endpoint = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-    let tls =
-        quinn::crypto::rustls::QuicClientConfig::try_from(credentials.tls_config_at(now_ms()).client_config(b"h3"))
-            .unwrap();
+    let tls = quinn::crypto::rustls::QuicClientConfig::try_from(
+        credentials.tls_config_renewing_if_due(now_ms()).client_config(b"h3"),
+    )
+    .unwrap();
     let config = quinn::ClientConfig::new(Arc::new(tls));
     let _connecting = endpoint.connect_with(config, relay.local_addr().unwrap(), "stranger").unwrap();
     let mut packet = [0; 2048];

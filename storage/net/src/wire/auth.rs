@@ -189,7 +189,7 @@ impl RpcVerifier {
     ///
     /// # Errors
     /// See [`RpcAuthError`].
-    pub fn verify(
+    pub fn verify_headers_and_reject_replay(
         &self,
         headers: &HeaderMap,
         method: &Method,
@@ -290,7 +290,9 @@ mod tests {
         body: &[u8],
         now: u64,
     ) -> Result<(), RpcAuthError> {
-        verifier.verify(headers, &Method::POST, target, now)?.check_body(SignedBody::Small(body))
+        verifier
+            .verify_headers_and_reject_replay(headers, &Method::POST, target, now)?
+            .check_body(SignedBody::Small(body))
     }
 
     fn signed_headers(secret: &str, body: &[u8]) -> HeaderMap {
@@ -331,7 +333,7 @@ mod tests {
             Err(RpcAuthError::Wrong)
         );
         let claims = RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16]);
-        let claims = claims.verify(&headers, &Method::POST, "/v1/raft?x=1", NOW).unwrap();
+        let claims = claims.verify_headers_and_reject_replay(&headers, &Method::POST, "/v1/raft?x=1", NOW).unwrap();
         assert_eq!(claims.check_body(SignedBody::Chunk), Err(RpcAuthError::Wrong));
         let later = NOW + MAX_CLOCK_SKEW_MS + 1;
         assert_eq!(

@@ -169,7 +169,7 @@ pub async fn run_leader_balancing(context: Arc<NodeContext>) {
         );
         if let Some((group, to)) = transfer {
             offered_at.insert((group, to), Instant::now());
-            if !is_unreachable_for_some(state, group, to).await {
+            if !query_voter_is_unreachable(state, group, to).await {
                 tracing::info!(%group, replica = %to, "transferring group leadership to another node");
                 state.replicas.transfer_leadership(group, to).await;
             }
@@ -178,7 +178,7 @@ pub async fn run_leader_balancing(context: Arc<NodeContext>) {
 }
 
 /// Whether a voter's node reports that others cannot reach it. It would give the leadership back.
-async fn is_unreachable_for_some(state: &NodeState, group: GroupId, voter: ReplicaId) -> bool {
+async fn query_voter_is_unreachable(state: &NodeState, group: GroupId, voter: ReplicaId) -> bool {
     let member = state.map().group(group).and_then(|entry| entry.all_replicas().find(|(replica, _)| *replica == voter));
     let Some(address) = member.and_then(|(_, disk)| state.rpc.disk_address_unless_avoided(disk)) else { return false };
     state.rpc.fetch_report(&address).await.is_ok_and(|report| !report.unreached_by.is_empty())
@@ -209,7 +209,7 @@ pub async fn run_membership_changes(context: Arc<NodeContext>) {
 /// Takes steps for as long as they change the group's entry, so that promoted learners begin to vote at once.
 async fn advance_membership(context: &NodeContext, mut entry: GroupEntry) -> Result<(), ClusterUpdateError> {
     loop {
-        reconcile_membership(context, &entry).await?;
+        reconcile_membership_one_step(context, &entry).await?;
         match context.state.map().group(entry.id) {
             Some(changed) if *changed != entry => entry = changed.clone(),
             _ => return Ok(()),
@@ -242,7 +242,7 @@ impl ObservedHealth for NodeState {
         let stopped_here = stopped_here.iter().find(|(_, ended)| (ended.group, ended.replica) == (group, replica));
         match stopped_here
             .map(|(_, ended)| ended.broken)
-            .or_else(|| self.peers.lock().stopped_replica_is_broken(group, replica))
+            .or_else(|| self.peers.lock().broken_flag_if_replica_stopped(group, replica))
         {
             Some(true) => ReplicaHealth::Broken,
             Some(false) => ReplicaHealth::Lost,
@@ -272,7 +272,10 @@ pub async fn replace_map(context: &NodeContext, expected: Epoch, new: ClusterMap
 
 /// Moves the membership of a Raft group that this node leads one step toward the group's entry in the cluster map.
 /// If the node loses leadership meanwhile, the step is left to the next leader, which may already have a newer entry.
-pub(super) async fn reconcile_membership(context: &NodeContext, entry: &GroupEntry) -> Result<(), ClusterUpdateError> {
+pub(super) async fn reconcile_membership_one_step(
+    context: &NodeContext,
+    entry: &GroupEntry,
+) -> Result<(), ClusterUpdateError> {
     let Some(status) = context.state.replicas.group_status(entry.id).filter(|status| status.leads) else {
         return Ok(());
     };
@@ -282,8 +285,10 @@ pub(super) async fn reconcile_membership(context: &NodeContext, entry: &GroupEnt
     let was_lost = |replica| generation.has_lost_epoch(controller::allocation_epoch(replica)) && !is_known(replica);
     if status.members.iter().any(|(replica, _)| was_lost(*replica)) {
         let voters: Vec<_> = status.members.iter().filter(|(id, _)| status.voters.contains(id)).copied().collect();
-        return update_group_entry(context, entry, move |entry| *entry = GroupEntry::new(entry.id, voters.clone()))
-            .await;
+        return commit_group_entry_if_unchanged(context, entry, move |entry| {
+            *entry = GroupEntry::new(entry.id, voters.clone())
+        })
+        .await;
     }
     if !entry.joining.is_empty() {
         for joining in &entry.joining {
@@ -295,7 +300,7 @@ pub(super) async fn reconcile_membership(context: &NodeContext, entry: &GroupEnt
             }
         }
         // Promote the learners in the map before they vote: a promoted replica may never again start with empty state.
-        return update_group_entry(context, entry, promote_joining).await;
+        return commit_group_entry_if_unchanged(context, entry, promote_joining).await;
     }
     let wanted: BTreeSet<ReplicaId> = entry.replicas.iter().map(|(replica, _)| *replica).collect();
     // The status lists the voters of both halves of a joint membership, so an unfinished change can look complete.
@@ -321,7 +326,7 @@ pub(super) async fn reconcile_membership(context: &NodeContext, entry: &GroupEnt
         return Ok(());
     }
     if !entry.leaving.is_empty() && context.state.replicas.leads_committed_membership(entry.id) {
-        return update_group_entry(context, entry, |entry| entry.leaving.clear()).await;
+        return commit_group_entry_if_unchanged(context, entry, |entry| entry.leaving.clear()).await;
     }
     Ok(())
 }
@@ -348,7 +353,7 @@ fn promote_joining(entry: &mut GroupEntry) {
 }
 
 /// Applies `change` to a Raft group's entry in the cluster map, unless the entry no longer equals `expected`.
-async fn update_group_entry(
+async fn commit_group_entry_if_unchanged(
     context: &NodeContext,
     expected: &GroupEntry,
     change: impl Fn(&mut GroupEntry),

@@ -124,7 +124,7 @@ pub async fn form_cluster(
     }
     commit_level(&context.client, &map, context.client.level()).await?;
     if let Some(root_credentials) = root_credentials {
-        set_root_user(context, root_credentials).await?;
+        set_root_user_if_changed(context, root_credentials).await?;
     }
     match context.client.submit(ROOT_GROUP, Command::Root(RootCommand::FormCluster { map })).await? {
         Ok(_) | Err(Rejection::Exists) => refresh_map(context).await.map(drop),
@@ -162,7 +162,7 @@ pub async fn try_register_node(
     // Do not use the local cluster map: it may be a version that `cairn recover` has discarded.
     let root_map = refresh_map(context).await?;
     let map = match recovery {
-        Some(recovery) => recovery.apply_to_map(&root_map, &context.state.map()),
+        Some(recovery) => recovery.build_recovered_map(&root_map, &context.state.map()),
         None => root_map.clone(),
     };
     let disks: Vec<(DiskId, u32)> =
@@ -171,7 +171,7 @@ pub async fn try_register_node(
     // Clusters of release 0.1.0 took these settings from each node's flags.
     new.settings = new.settings.with_fallback(&context.state.options.settings).with_defaults();
     if let Some(recovery) = recovery {
-        recovery.remove_lost_disks(&mut new);
+        recovery.remove_lost_disks_and_empty_nodes(&mut new);
     }
     // `cairn recover` may have lost the log entry that allowed this map.
     if new.required_level() > root_map.required_level() {
@@ -181,7 +181,7 @@ pub async fn try_register_node(
         control::replace_map(context, root_map.epoch, new).await?;
     }
     if recovery.take().is_some() {
-        wait_until_map_saved(context).await;
+        wait_briefly_for_saved_map(context).await;
         let directories = context.state.options.directories.clone();
         let _ = runtime::spawn_blocking(move || RecoveryRecord::remove_files(&directories)).await;
         context.state.is_recovering.store(false, Ordering::Release);
@@ -201,7 +201,7 @@ pub async fn try_register_node(
         context.client.submit(group, Command::SetGrace { grace_ms }).await??;
     }
     if let Some(root_credentials) = root_credentials
-        && set_root_user(context, root_credentials).await?
+        && set_root_user_if_changed(context, root_credentials).await?
     {
         tracing::info!("the root user's keys were set");
     }
@@ -210,7 +210,7 @@ pub async fn try_register_node(
 
 /// Waits until the current cluster map is saved in a data directory. Once the file that records the `cairn recover` run
 /// is deleted, only the saved map tells which disks were excluded.
-async fn wait_until_map_saved(context: &NodeContext) {
+async fn wait_briefly_for_saved_map(context: &NodeContext) {
     let map = context.state.map();
     let wait = async {
         loop {
@@ -269,7 +269,10 @@ pub async fn refresh_map(context: &NodeContext) -> Result<ClusterMap, ClusterUpd
 }
 
 /// Stores the root user's keys. Returns whether that changed them.
-async fn set_root_user(context: &NodeContext, root_credentials: &RootCredentials) -> Result<bool, ClusterUpdateError> {
+async fn set_root_user_if_changed(
+    context: &NodeContext,
+    root_credentials: &RootCredentials,
+) -> Result<bool, ClusterUpdateError> {
     let access_key = root_credentials.access_key.clone();
     let keyring = &context.state.options.master_keys;
     if let Some(user) = context.client.read(ROOT_GROUP, queries::UserByAccessKey { access_key }).await?

@@ -99,7 +99,7 @@ pub async fn run_conflict_checks(context: Arc<NodeContext>) {
         if state.map().nodes.len() > 1 {
             *tracker.conflict.lock() = None;
             set_and_save_record_on_disks(state, FormationRecord::Established).await;
-        } else if let Some(conflict) = check_foreign_caller(&context).await {
+        } else if let Some(conflict) = probe_foreign_caller_for_conflict(&context).await {
             if logged_at.is_none_or(|at| at.elapsed() >= CONFLICT_LIFETIME) {
                 logged_at = Some(Instant::now());
                 let problem = address_conflict_problem(&state.node_entry.address, &conflict);
@@ -144,16 +144,16 @@ async fn set_and_save_record_on_disks(state: &NodeState, record: FormationRecord
 /// Returns a conflict if another cluster that sent a heartbeat lists this node's address in its cluster map. The
 /// heartbeat alone is no proof, because nodes also contact former members, whose addresses may be reused. A cluster
 /// without a record may be old or restored, so it is in conflict only if it holds no objects.
-async fn check_foreign_caller(context: &NodeContext) -> Option<AddressConflict> {
+async fn probe_foreign_caller_for_conflict(context: &NodeContext) -> Option<AddressConflict> {
     let state = &context.state;
     let caller = state.formation.foreign_caller.lock().take()?;
     let claimant = state.rpc.fetch_view(&caller).await.ok()?;
     let claim = AddressClaim::from_view(state.cluster, &state.node_entry.address, &caller, &claimant)?;
-    (state.formation.current_record() != FormationRecord::MISSING || has_no_objects(context).await)
+    (state.formation.current_record() != FormationRecord::MISSING || query_cluster_has_no_objects(context).await)
         .then_some(claim.conflict)
 }
 
-async fn has_no_objects(context: &NodeContext) -> bool {
+async fn query_cluster_has_no_objects(context: &NodeContext) -> bool {
     let groups: Vec<GroupId> = context.state.map().metadata_groups().collect();
     for group in groups {
         if !context.client.read(group, queries::Statistics {}).await.is_ok_and(|statistics| statistics.objects == 0) {
@@ -164,7 +164,7 @@ async fn has_no_objects(context: &NodeContext) -> bool {
 }
 
 /// Sends a command to its group, unless it is a write to a cluster that was formed by mistake.
-pub fn submit_unless_mistaken(
+pub fn submit_unless_wrong_cluster(
     state: &NodeState,
     group: GroupId,
     envelope: CommandEnvelope,

@@ -36,7 +36,7 @@ impl OwnMetaService {
 
 impl MetaService for OwnMetaService {
     fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
-        formation::submit_unless_mistaken(&self.0, group, envelope)
+        formation::submit_unless_wrong_cluster(&self.0, group, envelope)
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
@@ -60,7 +60,7 @@ pub struct PeerMetaService(pub Arc<NodeState>);
 
 impl MetaService for PeerMetaService {
     fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
-        formation::submit_unless_mistaken(&self.0, group, envelope)
+        formation::submit_unless_wrong_cluster(&self.0, group, envelope)
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {

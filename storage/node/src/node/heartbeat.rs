@@ -51,11 +51,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Lets a node that restarted on another port rejoin immediately. Its heartbeats are rejected while its previous
 /// process counts as up, because one of the two processes may be a clone. If the previous address refuses connections,
 /// that process cannot respond to heartbeats. Any other result leaves the decision to the liveness timeout.
-pub async fn check_previous_address(state: &NodeState, cluster: ClusterId, node: &NodeEntry, session: u64) {
+pub async fn record_exit_if_old_address_refuses(state: &NodeState, cluster: ClusterId, node: &NodeEntry, session: u64) {
     if cluster != state.cluster {
         return;
     }
-    let Some((address, session)) = state.peers.lock().other_process_of_node(node, session) else { return };
+    let Some((address, session)) = state.peers.lock().other_live_process_of_node(node, session) else { return };
     if tokio::time::timeout(PROBE_TIMEOUT, probe_connection_refused(&address)).await == Ok(true) {
         state.peers.lock().record_process_exit(node.id, session);
         state.heartbeat_due.notify_one();
@@ -69,7 +69,7 @@ pub async fn send_initial_heartbeats(state: &NodeState) {
     let join_addresses =
         tokio::time::timeout(FIRST_ROUND_TIMEOUT, resolve_addresses(&state.options.join)).await.unwrap_or_default();
     let round = async {
-        let addresses = match begin_heartbeat_round(state, &join_addresses) {
+        let addresses = match begin_round_unless_full_mesh(state, &join_addresses) {
             Some(targets) => targets.into_iter().map(|target| target.address).collect(),
             None => full_mesh_targets(state, &join_addresses),
         };
@@ -79,13 +79,13 @@ pub async fn send_initial_heartbeats(state: &NodeState) {
 }
 
 /// Returns the targets of a round of heartbeats in a large cluster, or `None` in a full mesh.
-fn begin_heartbeat_round(state: &NodeState, join_addresses: &[String]) -> Option<Vec<HeartbeatTarget>> {
+fn begin_round_unless_full_mesh(state: &NodeState, join_addresses: &[String]) -> Option<Vec<HeartbeatTarget>> {
     let map = state.map();
     let level = state.level();
     let local_disks = state.open_local_disks();
     let mut peers = state.peers.lock();
     peers.mark_local_disks_up(local_disks.iter().filter(|disk| disk.is_up()).map(|disk| disk.id()));
-    let mut targets = peers.begin_heartbeat_round(&map, level, join_addresses, &mut rand::rng())?;
+    let mut targets = peers.update_relay_role_and_pick_targets(&map, level, join_addresses, &mut rand::rng())?;
     targets.retain(|target| target.address != state.node_entry.address);
     Some(targets)
 }
@@ -102,10 +102,10 @@ async fn send_full_heartbeats(state: &NodeState, addresses: &HashSet<String>, lo
         let response = state.rpc.send_heartbeat(address, &heartbeat).await;
         let outcome = match &response {
             Ok(response) => {
-                check_previous_address(state, response.cluster, &response.node, response.session).await;
+                record_exit_if_old_address_refuses(state, response.cluster, &response.node, response.session).await;
                 state.process_heartbeat(response, true).map_err(|(_, why)| why)
             }
-            Err(error) => check_for_rejection(state, error),
+            Err(error) => handle_heartbeat_error(state, error),
         };
         log_if_rejected_and_due(address, &outcome, log_rejections);
         response.err().map(|error| (address.clone(), error))
@@ -114,7 +114,7 @@ async fn send_full_heartbeats(state: &NodeState, addresses: &HashSet<String>, lo
 }
 
 /// Returns the reason if a heartbeat failed because it was rejected.
-fn check_for_rejection(state: &NodeState, error: &RpcError) -> Result<(), String> {
+fn handle_heartbeat_error(state: &NodeState, error: &RpcError) -> Result<(), String> {
     if matches!(error, RpcError::Typed { code, .. } if code == OLDER_GENERATION_CODE) {
         state.map_refresh_due.notify_one();
     }
@@ -177,10 +177,11 @@ async fn exchange_delta_heartbeat(
     let response = state.rpc.send_delta_heartbeat(&target.address, &beat).await;
     let outcome = match &response {
         Ok(response) => {
-            check_previous_address(&state, response.cluster, &response.node, response.version.session).await;
+            record_exit_if_old_address_refuses(&state, response.cluster, &response.node, response.version.session)
+                .await;
             state.process_delta_heartbeat(response, true).map_err(|(_, why)| why)
         }
-        Err(error) => check_for_rejection(&state, error),
+        Err(error) => handle_heartbeat_error(&state, error),
     };
     log_if_rejected_and_due(&target.address, &outcome, log_rejections);
     let responder: Option<NodeId> = response.as_ref().ok().filter(|_| outcome.is_ok()).map(|response| response.node.id);
@@ -209,14 +210,14 @@ pub async fn run_heartbeats((state, seeds): (Arc<NodeState>, watch::Receiver<Vec
     loop {
         let join_addresses = seeds.borrow().clone();
         let log_rejections = round.is_multiple_of(LOG_REJECTION_ROUNDS);
-        match begin_heartbeat_round(&state, &join_addresses) {
+        match begin_round_unless_full_mesh(&state, &join_addresses) {
             Some(targets) => {
                 sender.send_round(&state, targets, log_rejections);
                 state.prefer_reported_leaders(state.map().groups.iter().map(|group| group.id));
             }
             None => send_full_heartbeats(&state, &full_mesh_targets(&state, &join_addresses), log_rejections).await,
         }
-        state.publish_disks_up();
+        state.refresh_remote_disks_up();
         round = round.wrapping_add(1);
         let earliest = tokio::time::Instant::now() + MIN_HEARTBEAT_INTERVAL;
         let _ = tokio::time::timeout(timer::until_next_tick(HEARTBEAT_INTERVAL), state.heartbeat_due.notified()).await;
@@ -241,13 +242,16 @@ pub async fn run_map_refresh(context: Arc<NodeContext>) {
         if context.state.supports_map_deltas() {
             // The relays poll the root group, and their heartbeats announce what they find.
             let is_due = is_requested || !context.state.peers.lock().depends_on_relays();
-            if !context.state.fetch_announced_map().await && is_due && !context.state.fetch_committed_map().await {
+            if !context.state.fetch_and_adopt_announced_map().await
+                && is_due
+                && !context.state.fetch_and_adopt_committed_map().await
+            {
                 tokio::time::sleep(MIN_HEARTBEAT_INTERVAL).await;
             }
         } else if let Err(error) = form::refresh_map(&context).await {
             tracing::debug!(%error, "failed to fetch the cluster map from the root group");
             // A new node that restarted before it saved a map knows neither the root group's voters nor the level.
-            context.state.fetch_announced_map().await;
+            context.state.fetch_and_adopt_announced_map().await;
             tokio::time::sleep(MIN_HEARTBEAT_INTERVAL).await;
         }
     }

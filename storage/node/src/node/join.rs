@@ -57,14 +57,14 @@ pub async fn decide_first_start_mode(
     let credentials = ClusterCredentials::new(&secret, options.certificates.as_ref())?;
     match existing_cluster {
         Some(cluster) => {
-            check_same_cluster(options, &credentials, cluster, own_address).await.map(|()| (form_alone, None))
+            poll_seeds_for_same_cluster(options, &credentials, cluster, own_address).await.map(|()| (form_alone, None))
         }
         None => {
             observer(if options.bootstrap_expect.is_some() { StartStage::Forming } else { StartStage::Joining });
-            let (mode, view) = join_or_form_cluster(options, &credentials, sockets).await?;
+            let (mode, view) = wait_for_join_or_form_decision(options, &credentials, sockets).await?;
             if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
                 let rpc = RpcClient::new(credentials, "joining", options.protocol);
-                metadata_dir::check_cluster_level(&rpc, &view.map).await?;
+                metadata_dir::require_peers_allow_metadata_dirs(&rpc, &view.map).await?;
             }
             Ok((mode, view))
         }
@@ -76,7 +76,7 @@ pub async fn decide_first_start_mode(
 ///
 /// # Errors
 /// [`StartError::Join`] if a node responds and rejects this one.
-pub async fn join_or_form_cluster(
+pub async fn wait_for_join_or_form_decision(
     options: &NodeOptions,
     credentials: &Arc<ClusterCredentials>,
     sockets: &RpcSockets,
@@ -219,7 +219,7 @@ async fn fetch_ballot_if_waiting(rpc: &RpcClient, address: &str, error: &RpcErro
 ///
 /// # Errors
 /// [`StartError::Join`] if no node accepts this one, and one rejects it or belongs to an unrelated cluster.
-pub async fn check_same_cluster(
+pub async fn poll_seeds_for_same_cluster(
     options: &NodeOptions,
     credentials: &Arc<ClusterCredentials>,
     cluster: ClusterId,

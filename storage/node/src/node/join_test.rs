@@ -10,7 +10,7 @@ use cairn_storage_net::server::RpcSockets;
 use cairn_storage_net::wire::RpcProtocol;
 use tempfile::TempDir;
 
-use super::join::{check_same_cluster, join_or_form_cluster};
+use super::join::{poll_seeds_for_same_cluster, wait_for_join_or_form_decision};
 use super::options::NodeOptions;
 use super::tests::{start_node, test_options};
 use super::{Node, StartError};
@@ -56,7 +56,7 @@ async fn one_of_two_nodes_that_see_only_a_third_forms_the_cluster() {
             for (number, (options, listener)) in nodes.into_iter().enumerate() {
                 let credentials = credentials.clone();
                 waits.spawn(async move {
-                    (number, join_or_form_cluster(&options, &credentials, &listener).await.unwrap().0)
+                    (number, wait_for_join_or_form_decision(&options, &credentials, &listener).await.unwrap().0)
                 });
             }
             let (first, mode) = waits.join_next().await.unwrap().unwrap();
@@ -98,7 +98,10 @@ async fn one_rejecting_peer_does_not_block_a_start_that_another_accepts() {
     for (nodes, starts) in [(&[&rejecting][..], false), (&[&rejecting, &accepting][..], true)] {
         let join = nodes.iter().map(|node| node.rpc_address().to_string()).collect();
         let options = NodeOptions { join, ..test_options(dirs[0].path(), 1) };
-        assert_eq!(check_same_cluster(&options, &credentials, accepting.map().cluster, "").await.is_ok(), starts);
+        assert_eq!(
+            poll_seeds_for_same_cluster(&options, &credentials, accepting.map().cluster, "").await.is_ok(),
+            starts
+        );
     }
     rejecting.shutdown().await;
     accepting.shutdown().await;

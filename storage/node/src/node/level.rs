@@ -52,7 +52,11 @@ impl NodeLevels {
 
     /// Checks that a caller supports the required cluster level, and otherwise returns that level as the error.
     /// Remembers gateways of older releases. See [`cairn_storage_net::server::RpcBackend::admit_release`].
-    pub fn check_caller_level(&self, supported: ClusterLevel, gateway: Option<IpAddr>) -> Result<(), ClusterLevel> {
+    pub fn check_level_and_track_old_gateway(
+        &self,
+        supported: ClusterLevel,
+        gateway: Option<IpAddr>,
+    ) -> Result<(), ClusterLevel> {
         if supported >= ClusterLevel::NEWEST {
             return Ok(());
         }
@@ -133,13 +137,13 @@ async fn raise_levels(state: &NodeState, disks: &[Arc<LocalDisk>], levels: Upgra
 
 /// Adopts the cluster level that other nodes have reached, which is how a joining node learns it. Also makes the
 /// keyring of master keys follow this node's active level from now on.
-pub async fn adopt_from_peers(state: &NodeState, disks: &[Arc<LocalDisk>]) {
-    poll_peer_levels(state, disks).await;
+pub async fn adopt_level_from_peers(state: &NodeState, disks: &[Arc<LocalDisk>]) {
+    poll_peers_and_raise_level(state, disks).await;
     let levels = state.levels.levels.clone();
-    state.options.master_keys.set_level_source(move || levels.read().active);
+    state.options.master_keys.set_level_source_once(move || levels.read().active);
 }
 
-async fn poll_peer_levels(state: &NodeState, disks: &[Arc<LocalDisk>]) {
+async fn poll_peers_and_raise_level(state: &NodeState, disks: &[Arc<LocalDisk>]) {
     let active = state.levels.current().active;
     if active >= ClusterLevel::NEWEST {
         return;
@@ -162,7 +166,7 @@ pub async fn run_level_polling(context: Arc<NodeContext>) {
     let state = &context.state;
     while state.levels.current().active < ClusterLevel::NEWEST {
         tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
-        poll_peer_levels(state, &state.open_local_disks()).await;
+        poll_peers_and_raise_level(state, &state.open_local_disks()).await;
         let UpgradeLevels { required, active } = state.levels.current();
         if required > active
             && let Err(error) = complete_upgrade_if_decided(&context, required).await

@@ -73,7 +73,7 @@ async fn only_finish_raises_the_level_of_an_existing_cluster() {
     }
 
     for _ in 0..2 {
-        assert_eq!(upgrade::finish_upgrade(&joined.client()).await.unwrap().level, ClusterLevel::NEWEST);
+        assert_eq!(upgrade::raise_cluster_to_newest_level(&joined.client()).await.unwrap().level, ClusterLevel::NEWEST);
     }
     assert_groups_are_at(&node, ClusterLevel::NEWEST).await;
     for (node, dir) in [(&node, &dir), (&joined, &other)] {
@@ -87,8 +87,8 @@ async fn a_missing_disk_or_an_old_gateway_blocks_finish_and_nothing_changes() {
     let dir = TempDir::new().unwrap();
     start_at_level_one(dir.path(), 3).await.shutdown().await;
     let node = start_node(dir.path(), 2).await;
-    node.context.state.levels.check_caller_level(ClusterLevel::V1, Some([10, 0, 0, 7].into())).unwrap();
-    let Err(UpgradeError::Blocked(blockers)) = upgrade::finish_upgrade(&node.client()).await else {
+    node.context.state.levels.check_level_and_track_old_gateway(ClusterLevel::V1, Some([10, 0, 0, 7].into())).unwrap();
+    let Err(UpgradeError::Blocked(blockers)) = upgrade::raise_cluster_to_newest_level(&node.client()).await else {
         panic!("not blocked")
     };
     assert_eq!(blockers.len(), 2, "{blockers:?}");
@@ -107,7 +107,10 @@ async fn an_interrupted_finish_is_completed_only_once_the_root_group_has_decided
     node.shutdown().await;
 
     let node = start_node(dir.path(), 1).await;
-    assert_eq!(node.context.state.levels.check_caller_level(ClusterLevel::V1, None), Err(ClusterLevel::NEWEST));
+    assert_eq!(
+        node.context.state.levels.check_level_and_track_old_gateway(ClusterLevel::V1, None),
+        Err(ClusterLevel::NEWEST)
+    );
     complete_upgrade_if_decided(&node.context, ClusterLevel::NEWEST).await.unwrap();
     assert_eq!((node.client().level(), stored_format_and_levels(dir.path(), 1)), (ClusterLevel::V1, (3, prepared)));
     assert_groups_are_at(&node, ClusterLevel::V1).await;

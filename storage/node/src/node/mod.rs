@@ -159,7 +159,7 @@ impl Node {
         let (mode, cluster_view) =
             join::decide_first_start_mode(&options, &sockets, &advertised_address, &observer).await?;
         observer(StartStage::Opening);
-        let full = space::wait_for_any_disk(&options.directories, reserve, &observer).await;
+        let full = space::wait_for_space_and_list_full_disks(&options.directories, reserve, &observer).await;
         observer(StartStage::Opening);
         let claim_options = options.clone();
         let mut paths = options.directories.clone();
@@ -237,8 +237,8 @@ impl Node {
     ) -> Result<Self, StartError> {
         let context = self.context.clone();
         let expected = disks.len();
-        let disks = exclude_stale_disks(&context.state, disks).await;
-        level::adopt_from_peers(&context.state, &disks).await;
+        let disks = announce_disks_and_close_stale(&context.state, disks).await;
+        level::adopt_level_from_peers(&context.state, &disks).await;
         let started = start_all_replicas(&context.state, disks, forming).await;
         for disk in &started {
             context.state.add_disk(disk.clone());
@@ -408,8 +408,8 @@ impl NodeSecrets {
         let root = options.root.clone();
         let generates_root = forming && !options.is_restoring;
         run_blocking(move || {
-            let cluster = secret::load_or_create_cluster_secret(&paths, secret)?;
-            let (root, is_root_generated) = secret::resolve_root_credentials(&paths, root, generates_root)?;
+            let cluster = secret::resolve_and_save_cluster_secret(&paths, secret)?;
+            let (root, is_root_generated) = secret::resolve_and_save_root_credentials(&paths, root, generates_root)?;
             Ok(Self { cluster, root, is_root_generated })
         })
         .await?
@@ -498,15 +498,15 @@ fn build_context(
 }
 
 /// Closes and excludes stale disks: those of which another node or local disk has seen a newer state.
-async fn exclude_stale_disks(state: &NodeState, disks: Vec<Arc<LocalDisk>>) -> Vec<Arc<LocalDisk>> {
+async fn announce_disks_and_close_stale(state: &NodeState, disks: Vec<Arc<LocalDisk>>) -> Vec<Arc<LocalDisk>> {
     for disk in &disks {
-        // Ignore the result: `check_not_stale` checks the disk again after the heartbeats.
-        let _ = state.register_opened_disk(disk);
+        // Ignore the result: `disable_and_fail_if_stale` checks the disk again after the heartbeats.
+        let _ = state.register_disk_and_reject_stale(disk);
     }
     heartbeat::send_initial_heartbeats(state).await;
     let mut current = Vec::with_capacity(disks.len());
     for disk in disks {
-        match state.check_not_stale(&disk) {
+        match state.disable_and_fail_if_stale(&disk) {
             Ok(()) => current.push(disk),
             Err(why) => {
                 state.mark_disk_absent(disk.path().to_owned(), why);

@@ -13,7 +13,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::ClusterOverview;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupEntry, PlacementRow, StorageForm};
-use cairn_storage_erasure::locate::{SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{SearchScope, query_disks_for_pieces};
 
 use super::form::{self, ClusterUpdateError};
 use super::state::NodeContext;
@@ -22,7 +22,7 @@ use super::{control, report};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before retrying a replaced disk's removal that was blocked by a chunk that the other disks cannot restore.
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
-/// How many chunks [`has_every_chunk`] looks up at once.
+/// How many chunks [`verify_all_chunks_on_up_disks`] looks up at once.
 const REFERENCE_PAGE_LEN: u32 = 4096;
 /// How many times in a row it retries a page, so that an election does not restart a check of hours.
 const MAX_PAGE_RETRIES: usize = 30;
@@ -31,9 +31,11 @@ const MAX_PAGE_RETRIES: usize = 30;
 /// cluster map, and `Removed` once its data has been rebuilt on other disks. Runs until cancelled.
 pub async fn run_disk_replacement(context: Arc<NodeContext>) {
     loop {
-        let replaced = report::disk_reports(&context.state).into_iter().filter(|disk| disk.replaced_by.is_some());
+        let replaced = report::report_disks_and_set_space_levels(&context.state)
+            .into_iter()
+            .filter(|disk| disk.replaced_by.is_some());
         for disk in replaced.filter_map(|disk| disk.disk) {
-            if let Err(error) = retire_replaced_disk(&context, disk).await {
+            if let Err(error) = advance_replaced_disk_removal(&context, disk).await {
                 tracing::debug!(%disk, %error, "failed to remove a replaced disk from the cluster; will retry");
             }
         }
@@ -41,7 +43,7 @@ pub async fn run_disk_replacement(context: Arc<NodeContext>) {
     }
 }
 
-async fn retire_replaced_disk(context: &NodeContext, disk: DiskId) -> Result<(), ClusterUpdateError> {
+async fn advance_replaced_disk_removal(context: &NodeContext, disk: DiskId) -> Result<(), ClusterUpdateError> {
     let mut map = form::refresh_map(context).await?;
     let state = match map.disk(disk).map(|entry| entry.state) {
         // The disk is up, so it may have been moved to another node.
@@ -53,7 +55,7 @@ async fn retire_replaced_disk(context: &NodeContext, disk: DiskId) -> Result<(),
                 return Ok(());
             }
             // Check the references too: other disks cannot report a chunk that they lack, or hold only bad copies of.
-            if !has_every_chunk(&context.client, &map).await? {
+            if !verify_all_chunks_on_up_disks(&context.client, &map).await? {
                 tracing::warn!(%disk, "a replaced disk is not removed: it may have the only good copy of a chunk");
                 tokio::time::sleep(RECHECK_DELAY).await;
                 return Ok(());
@@ -72,7 +74,7 @@ async fn retire_replaced_disk(context: &NodeContext, disk: DiskId) -> Result<(),
 
 /// Whether every chunk that the metadata references has a copy, or enough shards of one scheme, on disks that are up.
 /// Pieces that are known to be damaged do not count. The chunks that a restore awaits are exempt.
-async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, ClusterUpdateError> {
+async fn verify_all_chunks_on_up_disks(client: &Client, map: &ClusterMap) -> Result<bool, ClusterUpdateError> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_service(disk.id)).collect();
     for group in map.metadata_groups() {
@@ -91,14 +93,15 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Clus
             (after, failures) = (Some(*last), 0);
             let chunks = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
             let unreadable =
-                restore::exclude_awaited_chunks(client, unreadable_in_rows(client, map, chunks).await).await?;
-            let mut missing = find_missing_pieces(&disks, unreadable).await;
+                restore::exclude_awaited_chunks(client, find_unreadable_on_assigned_disks(client, map, chunks).await)
+                    .await?;
+            let mut missing = find_pieces_on_no_disk(&disks, unreadable).await;
             for (form, _) in map.layout.tables() {
                 let StorageForm::Shards(scheme) = form else { continue };
                 let mut lost: HashMap<ChunkId, usize> = HashMap::new();
                 for shard in scheme.shards() {
                     let shards = missing.iter().map(|chunk| chunk.with_shard(shard)).collect();
-                    for piece in find_missing_pieces(&disks, shards).await {
+                    for piece in find_pieces_on_no_disk(&disks, shards).await {
                         *lost.entry(piece.chunk_id()).or_default() += 1;
                     }
                 }
@@ -113,8 +116,8 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Clus
 }
 
 /// Returns the chunks that their assigned disks cannot restore. Only those need a search of all disks.
-async fn unreadable_in_rows(client: &Client, map: &ClusterMap, chunks: Vec<ChunkId>) -> Vec<ChunkId> {
-    let located = locate_pieces(client, map, &chunks, SearchScope::Rows).await;
+async fn find_unreadable_on_assigned_disks(client: &Client, map: &ClusterMap, chunks: Vec<ChunkId>) -> Vec<ChunkId> {
+    let located = query_disks_for_pieces(client, map, &chunks, SearchScope::Rows).await;
     chunks
         .into_iter()
         .zip(located)
@@ -124,7 +127,7 @@ async fn unreadable_in_rows(client: &Client, map: &ClusterMap, chunks: Vec<Chunk
 }
 
 /// Returns the pieces that none of the disks has.
-async fn find_missing_pieces(disks: &[Arc<dyn RepairService>], mut pieces: Vec<ChunkId>) -> Vec<ChunkId> {
+async fn find_pieces_on_no_disk(disks: &[Arc<dyn RepairService>], mut pieces: Vec<ChunkId>) -> Vec<ChunkId> {
     for disk in disks {
         if pieces.is_empty() {
             break;
@@ -187,10 +190,14 @@ mod tests {
         let bucket = create_test_bucket(&client, "things").await;
         let both = put_object(&client, bucket, "both", b"on both disks").await;
         let replaced = map.disks.remove(0).id;
-        assert!(has_every_chunk(&client, &map).await.unwrap());
+        assert!(verify_all_chunks_on_up_disks(&client, &map).await.unwrap());
         let one = put_object_on(&client, bucket, "one", b"on one disk", &[replaced]).await;
-        assert_eq!(unreadable_in_rows(&client, &map, vec![both, one]).await, [one], "only it needs a search");
-        assert!(!has_every_chunk(&client, &map).await.unwrap());
+        assert_eq!(
+            find_unreadable_on_assigned_disks(&client, &map, vec![both, one]).await,
+            [one],
+            "only it needs a search"
+        );
+        assert!(!verify_all_chunks_on_up_disks(&client, &map).await.unwrap());
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub fn has_metadata_directories(state: &NodeState) -> bool {
 
 /// Builds this node's diagnostic report.
 pub fn build_own_report(state: &NodeState) -> NodeReport {
-    let disks = disk_reports(state);
+    let disks = report_disks_and_set_space_levels(state);
     let conflict = state.formation.recent_address_conflict();
     let unreachable = state.reports.unreachable.lock().clone();
     // The threads of a hung disk are abandoned, and the disk itself is reported.
@@ -109,7 +109,7 @@ fn lost_replicas(state: &NodeState) -> Vec<(GroupId, ReplicaId)> {
 
 /// Reports on this node's open disks, the other disks that the cluster map expects here, and the configured directories
 /// that hold neither.
-pub fn disk_reports(state: &NodeState) -> Vec<DiskReport> {
+pub fn report_disks_and_set_space_levels(state: &NodeState) -> Vec<DiskReport> {
     let reports = &state.reports;
     let map = state.map();
     let open = state.open_local_disks();

@@ -35,7 +35,7 @@ pub async fn audit_if_due(context: Arc<NodeContext>) {
         return;
     }
     tracing::info!("checking that the chunks of the recovered metadata exist");
-    let chunks = cairn_storage_repair::audit_all_references(&context.client).await;
+    let chunks = cairn_storage_repair::queue_all_incomplete_chunks(&context.client).await;
     if chunks == 0 {
         tracing::info!("all chunks of the recovered metadata exist");
     } else {

@@ -53,7 +53,7 @@ async fn run_map_updates(
     loop {
         if context.state.leads_group(ROOT_GROUP) {
             let latest = reports.borrow_and_update().clone();
-            if let Err(error) = updater.update_map(context, latest).await {
+            if let Err(error) = updater.plan_and_commit_next_map(context, latest).await {
                 tracing::debug!(%error, "failed to update the cluster map; will retry");
             }
         } else {
@@ -100,11 +100,11 @@ impl MapUpdater {
         if planned.as_ref().is_some_and(|new| new.groups != map.groups)
             || super::report::has_metadata_directories(state)
             || ClusterSpaceCache::is_tight(state, &overview)
-            || self.space.is_check_due()
+            || self.space.claim_due_space_check()
         {
             let spaces = self.space.get_or_fetch(state, &overview).await;
             planned = controller::plan_next_map_with_space(map, state, spaces);
-            shares = spaces.next_shares(map).filter(|_| is_level_5 && map.layout.uses_ranges());
+            shares = spaces.next_shares_if_change_due(map).filter(|_| is_level_5 && map.layout.uses_ranges());
         }
         let mut new = planned.unwrap_or_else(|| map.clone());
         // Shares are relative to the weights, so they wait for the next step if those change.
@@ -120,7 +120,11 @@ impl MapUpdater {
         (new != *map).then_some(new)
     }
 
-    async fn update_map(&mut self, context: &NodeContext, reports: RangeReports) -> Result<(), ClusterUpdateError> {
+    async fn plan_and_commit_next_map(
+        &mut self,
+        context: &NodeContext,
+        reports: RangeReports,
+    ) -> Result<(), ClusterUpdateError> {
         self.is_deferred = false;
         // The map may have been changed through another node.
         let map = Arc::new(form::refresh_map(context).await?);

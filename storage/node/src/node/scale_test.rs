@@ -66,12 +66,12 @@ fn ten_million_objects() {
     let started = Instant::now();
     {
         let (_db, store) = open_store(dir.path());
-        store.apply(&[(1, load.create_bucket_batch())], b"m").unwrap();
+        store.apply(&[(1, load.bucket_creation_batch())], b"m").unwrap();
         let mut index = 2;
         let mut remaining = objects;
         while remaining > 0 {
             let count = remaining.min(256);
-            let batch = load.chunked_put_batch(usize::try_from(count).unwrap());
+            let batch = load.next_chunked_put_batch(usize::try_from(count).unwrap());
             let results = store.apply(&[(index, batch)], b"m").unwrap();
             assert!(results[0].iter().all(Result::is_ok));
             index += 1;

@@ -62,7 +62,7 @@ impl StateMachineStore for GroupStoreAdapter {
         entries: &[(u64, &CommandBatch)],
         marker: &[u8],
     ) -> Result<Vec<AppliedResults>, StoreError> {
-        Ok(self.state.apply_around_damage(entries, marker)?)
+        Ok(self.state.apply_rejecting_damaged_commands(entries, marker)?)
     }
 
     fn key_prefix(&self) -> Vec<u8> {
@@ -75,7 +75,7 @@ impl StateMachineStore for GroupStoreAdapter {
 
     fn objects_in(&self, holes: &[UnreadableRange], limit: usize) -> Vec<String> {
         let ranges: Vec<_> = holes.iter().map(|hole| (hole.family, &hole.from[..], &hole.to[..])).collect();
-        self.state.find_objects_in_ranges(&ranges, limit)
+        self.state.urls_of_unreadable_inline_objects(&ranges, limit)
     }
 
     fn query(&self, query: &Query) -> Result<QueryResponse, StoreError> {
@@ -99,7 +99,7 @@ impl StateMachineStore for GroupStoreAdapter {
     }
 
     fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, StoreError> {
-        Ok(self.state.query_in_memory(query)?)
+        Ok(self.state.try_query_without_disk_io(query)?)
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {

@@ -139,7 +139,7 @@ async fn no_voter_is_removed_because_of_an_outdated_map() {
     old.epoch = Epoch(old.epoch.0 - 1);
     old.groups.iter_mut().for_each(|group| group.replicas.truncate(2));
     node.context.state.revert_map_to(old.clone());
-    control::reconcile_membership(&node.context, old.group(GROUP).unwrap()).await.unwrap();
+    control::reconcile_membership_one_step(&node.context, old.group(GROUP).unwrap()).await.unwrap();
     assert_eq!(node.context.state.replicas.group_status(GROUP).unwrap().voters.len(), 3);
     node.shutdown().await;
 }
@@ -184,7 +184,7 @@ async fn the_wait_for_a_learner_ends_when_the_map_withdraws_it() {
     old.groups.iter_mut().find(|group| group.id == GROUP).unwrap().joining.push(unreachable);
     // The node soon fetches the current map, which lacks the learner.
     node.context.state.revert_map_to(old.clone());
-    control::reconcile_membership(&node.context, old.group(GROUP).unwrap()).await.unwrap();
+    control::reconcile_membership_one_step(&node.context, old.group(GROUP).unwrap()).await.unwrap();
     wait_until("one member", async || node.context.state.replicas.group_status(GROUP).unwrap().members.len() == 1)
         .await;
     node.shutdown().await;
@@ -197,7 +197,7 @@ async fn in_full_lost_metadata_without_another_replica_is_not_moved_aside() {
     delete_database_only(&dir.path().join("disk2"));
     let node = start_node(dir.path(), 2).await;
     let lost = node.map().disks.iter().map(|disk| disk.id).find(|id| node.status().disks[0].id != *id).unwrap();
-    assert!(!supervise::has_quorum_without(&node.context, lost).await);
+    assert!(!supervise::probe_quorum_without_disk(&node.context, lost).await);
     assert!(!dir.path().join("disk2/meta.lost").exists());
     node.shutdown().await;
 }

@@ -50,7 +50,7 @@ impl CatchUpPacer {
 
 impl DiskDb {
     /// Sets the pace at which this disk's replicas catch up, from the `free` bytes that were just measured.
-    pub fn record_free_space(&self, free: u64) {
+    pub fn pace_catch_up_by_free_space(&self, free: u64) {
         self.catch_up_pacer.set_headroom(free.saturating_sub(self.reserve_bytes / 4));
     }
 

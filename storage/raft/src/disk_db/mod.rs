@@ -145,7 +145,7 @@ impl DiskDb {
     pub fn open(disk: DiskId, path: &Path, options: DiskDbOptions<'_>) -> Result<Arc<Self>, DiskDbOpenError> {
         let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
         durable::create_dir(path).map_err(io_error)?;
-        damage::undo_interrupted_swap(path).map_err(io_error)?;
+        damage::undo_or_finish_interrupted_swap(path).map_err(io_error)?;
         check_or_create_format_file(path)?;
         let promised = watermark::read(path)?;
 
@@ -161,7 +161,7 @@ impl DiskDb {
         let descriptors = || families.iter().map(|(name, options)| ColumnFamilyDescriptor::new(*name, options.clone()));
         let db_error = |source| DiskDbOpenError::Database { path: path.to_owned(), source };
         let mut options = tuning::database_options(write_buffers, reserve);
-        if !is_new && has_torn_tail(path)? && promised > 0 {
+        if !is_new && scan_logs_for_torn_tail(path)? && promised > 0 {
             // Opening for writing deletes the logs, with the records after the bad one that a salvage could restore.
             let probe = DB::open_cf_descriptors_read_only(&options, path.join("db"), descriptors(), false);
             if let Some(found) = probe.ok().map(|db| db.latest_sequence_number()).filter(|found| *found < promised) {
@@ -477,7 +477,7 @@ fn check_or_create_format_file(path: &Path) -> Result<(), DiskDbOpenError> {
 }
 
 /// Whether a log file of the database ends in a bad record, as it may after a crash. Fails if one is provably damaged.
-fn has_torn_tail(path: &Path) -> Result<bool, DiskDbOpenError> {
+fn scan_logs_for_torn_tail(path: &Path) -> Result<bool, DiskDbOpenError> {
     let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
     let mut is_torn = false;
     for file in log_format::list_log_files(&path.join("db")).map_err(io_error)? {

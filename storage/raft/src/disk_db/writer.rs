@@ -285,16 +285,16 @@ impl RaftLogWriter {
             bytes += request.bytes;
             batch.push(request);
             if bytes >= memory::scale_to_budget(MAX_BATCH_BYTES, 1 << 20) {
-                self.write_batch(db, mem::take(&mut batch), scratch);
+                self.write_batch_and_run_callbacks(db, mem::take(&mut batch), scratch);
                 bytes = 0;
             }
         }
         if !batch.is_empty() {
-            self.write_batch(db, batch, scratch);
+            self.write_batch_and_run_callbacks(db, batch, scratch);
         }
     }
 
-    fn write_batch(&self, db: &DB, requests: Vec<RaftWriteRequest>, scratch: &mut Vec<u8>) {
+    fn write_batch_and_run_callbacks(&self, db: &DB, requests: Vec<RaftWriteRequest>, scratch: &mut Vec<u8>) {
         let sync = requests.iter().any(|request| request.sync);
         let result = if self.has_failed() {
             Err(io::Error::other("the disk's metadata has failed"))
@@ -341,7 +341,7 @@ impl RaftLogWriter {
             return Err(io::Error::other("broken by a test"));
         }
         let share = self.scheduler.get().filter(|_| sync);
-        let _operation = share.map(|share| share.start_client_io(DiskIo::Write(batch.size_in_bytes())));
+        let _operation = share.map(|share| share.track_client_io(DiskIo::Write(batch.size_in_bytes())));
         if sync {
             runtime::simulate_sync(db.path(), batch.size_in_bytes())?;
         }

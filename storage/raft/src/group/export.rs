@@ -158,7 +158,7 @@ async fn open_export(
         return Ok(ExportResponse::Done);
     }
     confirm_read_index(leader, replicas).await?;
-    if !leader.drop_unheld_exports().await?.contains(&id) {
+    if !leader.prune_exports_and_list_holds().await?.contains(&id) {
         return Ok(ExportResponse::Failed("the backup does not hold it".to_owned()));
     }
     let store = leader.store.clone();
@@ -174,17 +174,17 @@ async fn open_export(
     if !is_intact || !leader.exports.insert_if_newer_attempt(id, attempt, frames) {
         return Ok(ExportResponse::Interrupted);
     }
-    tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| watch_backup_hold(leader, id, attempt));
+    tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| drop_export_when_hold_ends(leader, id, attempt));
     Ok(ExportResponse::Done)
 }
 
 /// Drops an export once its backup has ended or was abandoned.
-async fn watch_backup_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
+async fn drop_export_when_hold_ends(replica: Weak<Replica>, id: u64, attempt: u32) {
     loop {
         tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
         let replica = replica.upgrade().filter(|replica| replica.exports.attempt_of_open_export(id) == Some(attempt));
         let Some(replica) = replica else { return };
-        if replica.drop_unheld_exports().await.is_err() {
+        if replica.prune_exports_and_list_holds().await.is_err() {
             replica.exports.0.lock().by_backup.remove(&id);
         }
     }
@@ -192,7 +192,7 @@ async fn watch_backup_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
 
 impl Replica {
     /// Drops the exports of backups that no longer hold the group. Returns the ids of those that do.
-    async fn drop_unheld_exports(&self) -> Result<Vec<u64>, GroupRequestError> {
+    async fn prune_exports_and_list_holds(&self) -> Result<Vec<u64>, GroupRequestError> {
         // An export that opens during the query may have a newer hold.
         let open_before: Vec<u64> = self.exports.0.lock().by_backup.keys().copied().collect();
         let QueryResponse::Backup(status) = self.query(Query::Backup).await? else {
@@ -218,7 +218,7 @@ impl Replica {
         if let ExportResponse::Failed(cause) = &response
             && self.db.record_if_damage(DatabaseErrorKind::from_wrapped_status(cause), cause)
         {
-            self.transfer_leadership(|_| true).await;
+            self.transfer_leadership_if_leader(|_| true).await;
         }
         QueryResponse::Export(response)
     }

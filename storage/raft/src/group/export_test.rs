@@ -42,7 +42,7 @@ async fn populated_group() -> RaftTestProcess {
 
 async fn replace_leader(process: &RaftTestProcess, old: ReplicaId) {
     let leader = process.replicas.registry.find_replica(GROUP, old).unwrap();
-    leader.transfer_leadership(|_| true).await;
+    leader.transfer_leadership_if_leader(|_| true).await;
     process
         .wait_until("a new leader", |process| leader.term_if_leader().is_none() && process.leader() != Some(old.0))
         .await;

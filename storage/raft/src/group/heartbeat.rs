@@ -69,7 +69,7 @@ impl HeartbeatState {
     }
 
     /// Counts an idle heartbeat interval. Returns whether the group is now quiescent (sends no heartbeats).
-    fn count_idle_interval(&self) -> bool {
+    fn count_idle_and_check_quiescent(&self) -> bool {
         self.idle_intervals
             .fetch_update(Relaxed, Relaxed, |count| (count < IDLE_INTERVALS_TO_QUIESCE).then(|| count + 1))
             .is_err()
@@ -103,7 +103,7 @@ impl LocalReplicas {
     }
 
     /// Whether a replica runs here and has applied everything that its leader's heartbeats report as committed.
-    pub async fn is_caught_up(&self, group: GroupId, replica: ReplicaId) -> bool {
+    pub async fn wait_briefly_for_catch_up(&self, group: GroupId, replica: ReplicaId) -> bool {
         let Some(replica) = self.registry.find_replica(group, replica) else { return false };
         // After a restart there is no `cluster_committed` until a leader reports it. A new leader knows the true commit
         // index only once it has committed an entry of its own term.
@@ -144,7 +144,7 @@ fn tick_replica(replica: &Replica, registry: &ReplicaRegistry) -> usize {
     let is_following = is_tickless && leader.is_some_and(|leader| leader != replica.id);
     replica.raft.runtime_config().tick(!is_leader && !is_following);
     match is_leader.then(|| idle_local_members(replica, &registry.group_replicas(replica.group))).flatten() {
-        Some(members) if heartbeat.count_idle_interval() => {
+        Some(members) if heartbeat.count_idle_and_check_quiescent() => {
             members
                 .iter()
                 .for_each(|member| member.heartbeat.tickless_intervals.store(TICKLESS_INTERVALS_QUIESCENT, Relaxed));

@@ -35,7 +35,7 @@ impl ReplicaOpener {
         let Self { group, replica, .. } = self;
         let failed_error =
             |error: &dyn std::error::Error| ReplicaStartError::Failed { group, replica, why: error.to_string() };
-        let has_record = self.check_replica_record()?;
+        let has_record = self.check_startable_and_has_record()?;
         let log = RaftLogStore::open(self.db.clone(), group, replica, &self.settings).map_err(|error| {
             match error.kind() {
                 io::ErrorKind::InvalidData => ReplicaStartError::Lost { group, replica, why: error.to_string() },
@@ -68,7 +68,7 @@ impl ReplicaOpener {
     }
 
     /// Returns whether the disk has this replica's identity record. Fails if the disk's records forbid starting it.
-    fn check_replica_record(&self) -> Result<bool, ReplicaStartError> {
+    fn check_startable_and_has_record(&self) -> Result<bool, ReplicaStartError> {
         let Self { group, replica, .. } = *self;
         let lost_error = |why: String| ReplicaStartError::Lost { group, replica, why };
         self.db.check_cluster(self.cluster).map_err(|error| self.refused_error(&error.to_string()))?;

@@ -136,7 +136,7 @@ impl ReadIndexRounds {
     pub(crate) async fn confirm_read_index(&self) -> Result<u64, GroupRequestError> {
         let renew = || drop(self.queue.try_send(oneshot::channel().0));
         // Check the lease first: every command acknowledged by then is at or before the committed index read next.
-        if self.log.leases().has_leader_lease(renew)
+        if self.log.leases().check_lease_and_renew_if_due(renew)
             && let Some(committed) = self.log.state_for_reads().committed
         {
             self.lease_reads.increment(1);

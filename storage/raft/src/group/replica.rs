@@ -87,11 +87,11 @@ impl Replica {
         request: AppendEntriesRequest<RaftTypes>,
     ) -> io::Result<AppendEntriesResponse<RaftTypes>> {
         self.check_space_for_append(&request).inspect_err(|_| self.shortage.record_full_disk())?;
-        self.check_catch_up_pace(&request)?;
+        self.admit_catch_up_bytes(&request)?;
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
             self.heartbeat.record_leader_contact();
-            self.shortage.record_leader_contact();
+            self.shortage.resolve_if_no_recent_shortage();
         }
         Ok(reply)
     }
@@ -203,7 +203,7 @@ impl Replica {
             if self.membership().voter_ids().count() == 1 {
                 return Err(GroupRequestError::Refused(format!("metadata is damaged, see `cairn status`: {why}")));
             }
-            self.transfer_leadership(|_| true).await;
+            self.transfer_leadership_if_leader(|_| true).await;
             return Err(GroupRequestError::Unavailable);
         }
         response.map_err(|error| match error {
@@ -225,7 +225,7 @@ impl Replica {
 
     /// If this replica leads, transfers leadership to the most up-to-date voter that `is_eligible` accepts, which avoids an
     /// election timeout. Waits at most about half a second for the transfer.
-    pub(crate) async fn transfer_leadership(&self, is_eligible: impl Fn(ReplicaId) -> bool) {
+    pub(crate) async fn transfer_leadership_if_leader(&self, is_eligible: impl Fn(ReplicaId) -> bool) {
         let successor = self.with_metrics(|metrics| {
             let matched = metrics.replication.as_ref()?;
             let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && is_eligible(*voter));
@@ -253,7 +253,7 @@ impl Replica {
     /// accepts.
     pub(crate) async fn hand_off_leadership_and_stop(&self, is_staying: impl Fn(ReplicaId) -> bool) {
         self.apply_gate.resume(None);
-        self.transfer_leadership(is_staying).await;
+        self.transfer_leadership_if_leader(is_staying).await;
         self.stopped.store(true, Ordering::Release);
         self.exports.close();
         // Spawned so that the shutdown is never cancelled halfway. openraft would lose its task's result, and panic in

@@ -334,14 +334,14 @@ impl LocalReplicas {
             stopped: AtomicBool::new(false),
             space_levels: self.registry.space_levels.clone(),
         });
-        self.watch_disk_failure(db);
+        self.spawn_stop_on_disk_failure(db);
         let mut groups = self.registry.groups.write();
         let entry = groups.entry(group).or_default();
         entry.replicas = entry.replicas.iter().cloned().chain([started]).collect();
         Ok(())
     }
 
-    fn watch_disk_failure(&self, db: Arc<DiskDb>) {
+    fn spawn_stop_on_disk_failure(&self, db: Arc<DiskDb>) {
         let disk = db.disk();
         let mut disks = self.registry.disks.lock();
         if disks.contains_key(&disk) {
@@ -394,7 +394,7 @@ impl LocalReplicas {
                     .get_node(&voter)
                     .is_some_and(|disk| self.registry.space_levels.level_of(*disk) == SpaceLevel::Starved)
             };
-            leader.transfer_leadership(|voter| voters.contains(&voter) && !is_starved(voter)).await;
+            leader.transfer_leadership_if_leader(|voter| voters.contains(&voter) && !is_starved(voter)).await;
         }
     }
 

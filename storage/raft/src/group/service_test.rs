@@ -290,7 +290,7 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
     let network = TestProcesses::form(test_settings()).await;
     let (leader, lease_expiry) = wait_for_key_lease(&network).await;
     let term = leader.term_if_leader();
-    leader.transfer_leadership(|_| true).await;
+    leader.transfer_leadership_if_leader(|_| true).await;
     network
         .gateway
         .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.term_if_leader() > term))
@@ -333,7 +333,7 @@ async fn leadership_goes_to_another_voter_if_the_chosen_successor_is_gone() {
     let term = leader.term_if_leader();
     let gone = leader.id.0 % 3 + 1;
     network.transport.disconnect(disk(gone));
-    leader.transfer_leadership(|voter| voter.0 == gone).await;
+    leader.transfer_leadership_if_leader(|voter| voter.0 == gone).await;
     network
         .gateway
         .wait_until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.term_if_leader() > term))
@@ -368,7 +368,7 @@ async fn a_read_round_grants_no_lease_when_leases_are_off() {
     process.submit_operation(1).await;
     let leader = process.replicas.registry.group_replicas(GROUP)[0].clone();
     leader.read_rounds.confirm_read_index().await.unwrap();
-    assert!(!leader.log.leases().has_leader_lease(|| ()));
+    assert!(!leader.log.leases().check_lease_and_renew_if_due(|| ()));
     process.replicas.shutdown().await;
 }
 

@@ -45,7 +45,7 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
                 let is_tight = is_short || !replica.db.has_space_to_compact_logs(log_bytes);
                 purge_if_too_long(&replica, if is_tight { &tight_settings } else { &registry.settings }, is_short)
                     .await;
-                registry.check_starved_members(&replica);
+                registry.spawn_starved_member_resignations(&replica);
                 replica.snapshot_receiver.remove_abandoned();
                 replica.log.age_cache();
                 log_leader_change(&replica, &mut leaders);
@@ -93,7 +93,7 @@ async fn purge_if_too_long(replica: &Replica, settings: &RaftSettings, is_disk_s
     let matched = |receiver: ReplicaId| {
         replica.with_metrics(|metrics| Some(metrics.replication.as_ref()?.get(&receiver)?.map_or(0, |id| id.index())))
     };
-    let Some(index) = replica.log.holds().update_and_limit_purge(usage, &matched) else { return };
+    let Some(index) = replica.log.holds().update_holds_and_get_purge_index(usage, &matched) else { return };
     if replica.db.is_space_exhausted() {
         // A purge is a write too, but a long log is worth a part of the ballast.
         if usage.bytes > 4 * settings.log_bytes {

@@ -69,7 +69,7 @@ impl EarlyGcLeader {
         let (_, round_seen_at) = *self.round.get_or_insert_with(|| (current, Instant::now()));
         let requested_ms = rounds.requested_ms.filter(|_| !state.is_held_for_backup);
         let collect_before_ms =
-            if needs_space && state.may_free_space() { Some(UnixMillis::MAX) } else { requested_ms };
+            if needs_space && state.more_rounds_may_free_space() { Some(UnixMillis::MAX) } else { requested_ms };
         if !rounds.is_active() {
             return Ok(collect_before_ms.is_some() && client.submit(group, garbage::RequestRounds {}).await?.is_ok());
         }
@@ -115,9 +115,9 @@ async fn collect_due_garbage_with_hints(
     let client = node.client();
     let _collecting = hints.collection_lock.lock().await;
     let (hashes, limit) = client.read(group, garbage::Due { before_ms, limit }).await?;
-    hints.send_for_chunks(node, group, &hashes).await;
+    hints.send_or_queue_hints(node, group, &hashes).await;
     let response = client.submit(group, garbage::Collect { before_ms, limit }).await;
-    hints.send_for_chunks(node, group, &hashes).await;
+    hints.send_or_queue_hints(node, group, &hashes).await;
     let Ok(progress) = response? else { return Ok(false) };
     metrics::counter!("cairn_gc_early_references_total").increment(progress.taken.into());
     Ok(progress.more)

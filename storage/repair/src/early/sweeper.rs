@@ -128,7 +128,7 @@ impl EarlySweeper {
             (self.request_outcome, self.pass) =
                 (Some(ScanRequestState::Done), Some(ListingPass { is_requested: true, ..ListingPass::default() }));
         }
-        if let Err(error) = self.sweep_and_list().await {
+        if let Err(error) = self.sweep_due_and_find_candidates().await {
             tracing::debug!(disk = %self.disk, %error, "an early sweep failed; will start over");
             (self.batches, self.candidates, self.pass) = Default::default();
             self.request_outcome = self.request_outcome.and(Some(ScanRequestState::Failed));
@@ -143,7 +143,7 @@ impl EarlySweeper {
         self.pass.as_ref().is_some_and(|pass| pass.is_requested)
     }
 
-    async fn sweep_and_list(&mut self) -> Result<(), DiskError> {
+    async fn sweep_due_and_find_candidates(&mut self) -> Result<(), DiskError> {
         if !self.batches.is_empty() {
             self.sweep_due_batches().await?;
         }
@@ -179,7 +179,7 @@ impl EarlySweeper {
                 !pass.skipped_groups.contains(group) && map.metadata_groups().any(|known| known == *group)
             });
             for (group, ids) in by_group {
-                let result = self.add_candidate_batch(group, &ids, pass.is_requested).await;
+                let result = self.register_unreferenced_candidates(group, &ids, pass.is_requested).await;
                 if !self.check_group_responded(group, result)? {
                     pass.skipped_groups.insert(group);
                     self.withdraw_candidates(ids, pass.is_requested).await?;
@@ -194,13 +194,13 @@ impl EarlySweeper {
     }
 
     /// Makes a batch of the unreferenced pieces among `ids`. Safety depends on noting them before learning the round.
-    async fn add_candidate_batch(
+    async fn register_unreferenced_candidates(
         &mut self,
         group: GroupId,
         ids: &[ChunkId],
         is_requested: bool,
     ) -> Result<(), ScanStepError> {
-        let ids = self.filter_by_referenced(group, ids, false).await?;
+        let ids = self.query_and_filter_by_referenced(group, ids, false).await?;
         if ids.is_empty() {
             return Ok(());
         }
@@ -270,7 +270,7 @@ impl EarlySweeper {
     }
 
     async fn sweep_batch(&self, batch: &mut CandidateBatch) -> Result<(), ScanStepError> {
-        let ids = self.filter_by_referenced(batch.group, &batch.ids, false).await?;
+        let ids = self.query_and_filter_by_referenced(batch.group, &batch.ids, false).await?;
         let infos = self.stat_pieces(&ids).await?;
         let results = self.store.delete_if_still_candidates(ids.clone()).await?;
         let mut deleted = Vec::new();
@@ -286,8 +286,12 @@ impl EarlySweeper {
         batch.deleted.extend(deleted);
         // An upload that did not reach this disk may have committed the same chunk just now, and its repair may have
         // found the old piece.
-        let hashes: Vec<_> =
-            self.filter_by_referenced(batch.group, &batch.deleted, true).await?.iter().map(|id| id.hash).collect();
+        let hashes: Vec<_> = self
+            .query_and_filter_by_referenced(batch.group, &batch.deleted, true)
+            .await?
+            .iter()
+            .map(|id| id.hash)
+            .collect();
         if !hashes.is_empty() {
             drop(self.node.client().submit(batch.group, Command::QueueRepair { hashes, known: Vec::new() }).await?);
         }
@@ -295,7 +299,7 @@ impl EarlySweeper {
     }
 
     /// Returns those of `ids` that are referenced, or those that are not.
-    async fn filter_by_referenced(
+    async fn query_and_filter_by_referenced(
         &self,
         group: GroupId,
         ids: &[ChunkId],

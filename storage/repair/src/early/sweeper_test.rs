@@ -96,6 +96,6 @@ async fn a_page_is_looked_up_in_queries_that_a_hard_disk_serves_in_time() {
     let fixture = SweeperFixture::new().await;
     let ids: Vec<_> = (0..PAGE_LEN).map(|number| ChunkId::from_content(GroupId(1), &number.to_le_bytes())).collect();
     fixture.node.cluster.referenced.lock().insert(ids[700].hash);
-    assert_eq!(fixture.sweeper.filter_by_referenced(GroupId(1), &ids, true).await.unwrap(), [ids[700]]);
+    assert_eq!(fixture.sweeper.query_and_filter_by_referenced(GroupId(1), &ids, true).await.unwrap(), [ids[700]]);
     assert_eq!(*fixture.node.cluster.lookup_sizes.lock(), [128; 8]);
 }

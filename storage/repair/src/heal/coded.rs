@@ -10,7 +10,9 @@ use cairn_storage_base::layout::SEGMENT_PAGE_LEN;
 use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::shard::{shard_len, trailer_offset};
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, ErasureScheme, ShardTable, StorageForm};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces, read_verified_chunk, run_blocking};
+use cairn_storage_erasure::locate::{
+    LocatedPieces, SearchScope, query_disks_for_pieces, read_verified_chunk, run_blocking,
+};
 use cairn_storage_erasure::stripe;
 
 use super::mismatch::read_and_compare_stripe;
@@ -36,13 +38,13 @@ impl QueueRepairer<'_> {
         let mut data = None;
         let len = match infer_chunk_len(layout, &located) {
             Some(len) => len,
-            None => match self.read_any_form(chunk, &located).await {
+            None => match self.read_or_rebuild_from_any_form(chunk, &located).await {
                 Ok(bytes) => total_len(data.insert(bytes)),
                 Err(error) => return RepairOutcome::from_error(error),
             },
         };
         let has_copies = located.pieces_in_form(StorageForm::Copies).next().is_some();
-        let Some(shards) = layout.shards.as_ref().filter(|shards| shards.scheme.applies_to_len(len)) else {
+        let Some(shards) = layout.shards.as_ref().filter(|shards| shards.scheme.is_long_enough_to_shard(len)) else {
             return self.repair_copies(entry, RepairWork { len: Some(len), ..copy_work }, data).await;
         };
         let has_shards = located.pieces_in_form(StorageForm::Shards(shards.scheme)).next().is_some();
@@ -90,7 +92,7 @@ impl QueueRepairer<'_> {
         let states: Vec<_> = slots.iter().map(state).collect();
         let mut work = plan_repair_work(&states, &entry.known, entry.queued_ms);
         let piece_id_on = |disk| slots.iter().find(|(holder, _)| *holder == disk).map_or(chunk, |(_, id)| *id);
-        self.verify_doubtful(entry, &mut work, piece_id_on).await;
+        self.verify_and_mark_bad_as_missing(entry, &mut work, piece_id_on).await;
         let missing_count = work.missing.len();
         work.missing.retain(|disk| self.node.has_room(*disk, shard_len(scheme, len)));
         let mut failure = (work.missing.len() < missing_count).then_some(DiskError::Full);
@@ -99,7 +101,7 @@ impl QueueRepairer<'_> {
             self.node.pace().throttle(if located.readable_forms().is_empty() { 0 } else { len }).await;
             let chunk_bytes = match data.take() {
                 Some(chunk_bytes) => chunk_bytes,
-                None => match self.read_any_form(chunk, located).await {
+                None => match self.read_or_rebuild_from_any_form(chunk, located).await {
                     Ok(chunk_bytes) => chunk_bytes,
                     Err(error) => return RepairOutcome::from_error(error),
                 },
@@ -151,7 +153,11 @@ impl QueueRepairer<'_> {
     }
 
     /// Reads the chunk from its undamaged pieces, or else from the good blocks of damaged ones.
-    pub(super) async fn read_any_form(&self, chunk: ChunkId, located: &LocatedPieces) -> Result<Vec<Bytes>, DiskError> {
+    pub(super) async fn read_or_rebuild_from_any_form(
+        &self,
+        chunk: ChunkId,
+        located: &LocatedPieces,
+    ) -> Result<Vec<Bytes>, DiskError> {
         let client = self.node.client();
         let mut result = read_verified_chunk(client, chunk, located).await;
         if result.is_err() {
@@ -188,7 +194,7 @@ impl QueueRepairer<'_> {
     }
 
     pub(super) async fn locate_chunk(&self, chunk: ChunkId, scope: SearchScope) -> LocatedPieces {
-        locate_pieces(self.node.client(), self.map, &[chunk], scope).await.pop().unwrap_or_default()
+        query_disks_for_pieces(self.node.client(), self.map, &[chunk], scope).await.pop().unwrap_or_default()
     }
 
     fn accepts_chunks(&self, disk: DiskId) -> bool {

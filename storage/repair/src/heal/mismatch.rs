@@ -66,6 +66,6 @@ fn decode_from_any_subset(chunk: ChunkId, scheme: ErasureScheme, loaded: &[Loade
         let subset = loaded.iter().enumerate().filter(|(position, _)| omitted >> position & 1 == 0);
         let mut shards: Vec<_> = subset.map(|(_, shard)| (shard.index, shard.bytes.clone())).collect();
         shards.dedup_by_key(|(index, _)| *index);
-        stripe::decode_chunk(chunk, scheme, &shards).ok()
+        stripe::decode_and_verify_chunk(chunk, scheme, &shards).ok()
     })
 }

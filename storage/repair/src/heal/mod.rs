@@ -25,7 +25,7 @@ use cairn_storage_api::status::ChunkCopyStat;
 use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, MAX_CHUNK_LEN, StorageForm, UnixMillis, now_ms};
 use cairn_storage_base::{placement, timer};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, query_disks_for_pieces};
 use futures::StreamExt;
 use parking_lot::Mutex;
 
@@ -149,7 +149,7 @@ impl QueueRepairer<'_> {
         let mut failure = None;
         let referenced = entries.iter().filter(|(_, work)| work.is_some() && self.layout_may_have_shards());
         let chunks: Vec<ChunkId> = referenced.map(|(entry, _)| self.chunk_id(entry)).collect();
-        let located = locate_pieces(client, self.map, &chunks, SearchScope::Rows).await;
+        let located = query_disks_for_pieces(client, self.map, &chunks, SearchScope::Rows).await;
         let mut located: HashMap<_, _> = chunks.into_iter().zip(located).collect();
         let budget = &self.node.pace().new_task_budget();
         let mut outcomes = futures::stream::iter(entries)
@@ -186,7 +186,7 @@ impl QueueRepairer<'_> {
         drop(outcomes);
         // A deleted object's manifest references its chunks for hours, but they no longer need repair.
         let hashes: Vec<_> = lost.iter().map(|(entry, _)| entry.hash).collect();
-        let needed = client.check_chunks_needed(self.group, hashes.clone()).await;
+        let needed = client.query_which_chunks_needed(self.group, hashes.clone()).await;
         let awaited = find_awaited_chunks(client, self.group, hashes).await;
         for (index, (entry, error)) in lost.into_iter().enumerate() {
             let is_awaited = awaited.as_ref().is_ok_and(|awaited| awaited.contains(&entry.hash));
@@ -325,7 +325,7 @@ impl QueueRepairer<'_> {
 
     /// Verifies the doubtful pieces, and counts the bad ones as missing. Under placement by ranges, an entry that waits
     /// for a disk is verified only once after each report of damage, and again before it is finished.
-    async fn verify_doubtful(
+    async fn verify_and_mark_bad_as_missing(
         &self,
         entry: &RepairEntry,
         work: &mut RepairWork,
@@ -364,7 +364,7 @@ impl QueueRepairer<'_> {
         data: Option<Vec<Bytes>>,
     ) -> RepairOutcome {
         let chunk = self.chunk_id(entry);
-        self.verify_doubtful(entry, &mut work, |_| chunk).await;
+        self.verify_and_mark_bad_as_missing(entry, &mut work, |_| chunk).await;
         let is_full = self.substitute_full_disks(&chunk, &mut work).await;
         if !work.missing.is_empty()
             && let Err(error) = self.copy_to_missing_disks(&chunk, entry, &work, data).await
@@ -416,9 +416,9 @@ impl QueueRepairer<'_> {
         let data = match data {
             Some(data) => data,
             None if self.layout_may_have_shards() => {
-                self.read_any_form(*chunk, &self.locate_chunk(*chunk, SearchScope::Rows).await).await?
+                self.read_or_rebuild_from_any_form(*chunk, &self.locate_chunk(*chunk, SearchScope::Rows).await).await?
             }
-            None => self.read_from_any_copy(chunk, entry, work).await?,
+            None => self.read_or_rebuild_from_copies(chunk, entry, work).await?,
         };
         let mut result = Ok(());
         for disk in &work.missing {
@@ -438,7 +438,7 @@ impl QueueRepairer<'_> {
 
     /// Reads the chunk from any disk, starting with those most likely to have a good copy. Falls back to rebuilding the
     /// chunk from the good blocks of all copies.
-    async fn read_from_any_copy(
+    async fn read_or_rebuild_from_copies(
         &self,
         chunk: &ChunkId,
         entry: &RepairEntry,

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_storage_api::client::blocks::{BLOCK_LEN, read_by_block};
+use cairn_storage_api::client::blocks::{BLOCK_LEN, read_blocks_from_any_source};
 use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_base::shard::{ShardTrailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ErasureScheme};
 use cairn_storage_erasure::locate::run_blocking;
-use cairn_storage_erasure::stripe::restore_blocks;
+use cairn_storage_erasure::stripe::restore_and_verify_blocks;
 
 use crate::rebuild::verify_chunk_hash;
 
@@ -61,7 +61,7 @@ pub async fn rebuild_from_damaged_shards(
     }
     let source_indexes: Vec<usize> = (0..sources.len()).collect();
     let get = |source_index: usize, range| sources[source_index].disk.get(sources[source_index].id, range);
-    let trailer = read_by_block(payload_len..shard_len, source_indexes, get).await?.concat();
+    let trailer = read_blocks_from_any_source(payload_len..shard_len, source_indexes, get).await?.concat();
     let trailer = ShardTrailer::decode(scheme, &trailer).ok_or(DiskError::Corrupt)?;
     let mut padded = vec![0; payload_len as usize * scheme.data_shards()];
     for block in blocks {
@@ -108,7 +108,7 @@ fn restore_data_blocks(
 ) -> Option<Vec<Bytes>> {
     let block = |shard_index| match good_blocks.iter().find(|(index, _)| *index == shard_index) {
         Some((_, parts)) => Some(Bytes::from(parts.concat())),
-        None => restore_blocks(scheme, trailer, good_blocks, shard_index, range.clone()).ok(),
+        None => restore_and_verify_blocks(scheme, trailer, good_blocks, shard_index, range.clone()).ok(),
     };
     (0..scheme.data_shards()).map(block).collect()
 }

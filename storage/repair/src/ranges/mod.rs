@@ -25,7 +25,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId};
 use cairn_storage_chunk::ChunkStore;
 use tokio::sync::Notify;
 
-pub use self::fill::audit_all_references;
+pub use self::fill::queue_all_incomplete_chunks;
 use crate::{MaintenanceNode, ScanProgress};
 
 /// The progress of a disk's tasks, for heartbeats and for the root group's leader.

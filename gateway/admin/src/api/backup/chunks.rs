@@ -51,7 +51,7 @@ pub(super) async fn serve_chunk(gateway: &Gateway, client: &Client, chunk: Chunk
 async fn read_from_assigned_disks(client: &Client, chunk: ChunkId) -> Option<Vec<Bytes>> {
     let map = client.map();
     if map.layout.uses_ranges() {
-        let located = locate::locate_pieces(client, &map, &[chunk], SearchScope::Rows).await.pop()?;
+        let located = locate::query_disks_for_pieces(client, &map, &[chunk], SearchScope::Rows).await.pop()?;
         return locate::read_verified_chunk(client, chunk, &located).await.ok();
     }
     let mut disks = placement::assigned_disks(&chunk, &map);

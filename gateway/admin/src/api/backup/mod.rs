@@ -34,7 +34,7 @@ pub(super) fn routes() -> RouterBuilder {
         .bind(ROUTES.backups, backup_status)
         .bind(ROUTES.begin_backup, begin_session)
         .bind(ROUTES.renew_backup, renew_session)
-        .bind(ROUTES.end_backup, end_session)
+        .bind(ROUTES.end_backup, end_session_and_record_outcome)
         .bind(ROUTES.backup_frame, get_frame)
         .bind(ROUTES.backup_chunk, get_chunk)
 }
@@ -67,7 +67,7 @@ async fn renew_session(
     Ok(SortedJson(EmptyResponse {}))
 }
 
-async fn end_session(
+async fn end_session_and_record_outcome(
     AuthorizedClient(client): AuthorizedClient,
     PathParams([id]): PathParams<1>,
     QueryParams(query): QueryParams,

@@ -126,7 +126,7 @@ pub async fn change_disk_state(
         }
         let loss = match last_check.take() {
             Some((disks, loss)) if disks == map.disks => loss,
-            _ => check_change_is_safe(client, &map, &new_map, change).await?,
+            _ => check_change_and_assess_loss(client, &map, &new_map, change).await?,
         };
         match gateway.submit_to_root(pass, commands::ReplaceMap { expected: map.epoch, map: new_map }).await? {
             Ok(new_map) => {
@@ -144,7 +144,7 @@ pub async fn change_disk_state(
                 };
                 tracing::info!(%target, %change, epoch = %new_map.epoch, "the cluster map was changed");
                 loss.queue_for_repair(client).await;
-                scan_returned_disks(client, &map, &new_map).await;
+                start_scans_on_reinstated_disks(client, &map, &new_map).await;
                 let mut status = status_after_change(fetch_health_report(gateway, pass).await?, &map, &new_map);
                 status.warnings.extend(loss.warning());
                 return Ok(status);
@@ -177,7 +177,7 @@ fn status_after_change(mut status: HealthReport, map: &ClusterMap, new_map: &Clu
 }
 
 /// Makes each disk that was taken back look for its pieces, which the placement tables no longer list.
-async fn scan_returned_disks(client: &Client, map: &ClusterMap, new_state: &ClusterMap) {
+async fn start_scans_on_reinstated_disks(client: &Client, map: &ClusterMap, new_state: &ClusterMap) {
     let disks = map.disks.iter().zip(&new_state.disks);
     for (disk, _) in disks.filter(|(old, new_state)| old.state == DiskState::Removed && new_state.state != old.state) {
         if let Some(service) = client.repair_service(disk.id)
@@ -207,12 +207,12 @@ async fn preview_unboxed(
 ) -> Result<ClusterMap, S3Error> {
     let overview = gateway.client(pass).fetch_overview().await?;
     let new_map = map_after_change(&overview.map, &overview, target, change)?;
-    check_change_is_safe(gateway.client(pass), &overview.map, &new_map, change).await?;
+    check_change_and_assess_loss(gateway.client(pass), &overview.map, &new_map, change).await?;
     Ok(new_map)
 }
 
 /// Checks the effects of a change on the stored data, and returns the loss that the operator has accepted.
-async fn check_change_is_safe(
+async fn check_change_and_assess_loss(
     client: &Client,
     map: &ClusterMap,
     new_map: &ClusterMap,
@@ -224,7 +224,7 @@ async fn check_change_is_safe(
     {
         capacity::check_data_fits(client, &spaces, new_map, spaces.chunk_bytes())?;
     }
-    removal::check_disk_removal(client, map, new_map, change == DiskStateChange::RemoveWithLoss).await
+    removal::check_removal_and_assess_loss(client, map, new_map, change == DiskStateChange::RemoveWithLoss).await
 }
 
 /// Refuses an unforced drain that leaves too few disks for the current number of copies, or for the current scheme.
@@ -260,8 +260,9 @@ fn map_after_change(
             DiskChangeTarget::Node(node) => disk.node == node,
             DiskChangeTarget::Disk(id) => disk.id == id,
         };
-        let is_taken_back =
-            is_targeted && change == DiskStateChange::Undrain && can_take_back_disk(map, overview, target, disk.id)?;
+        let is_taken_back = is_targeted
+            && change == DiskStateChange::Undrain
+            && undrain_restores_removed_disk(map, overview, target, disk.id)?;
         if !is_targeted || disk.state == DiskState::Removed && !is_taken_back {
             continue;
         }
@@ -296,7 +297,7 @@ fn map_after_change(
 
 /// Whether an undrain of `target` takes back `disk`: it was removed, and is open on its node. The undrain of a node that
 /// still has other disks takes back none.
-fn can_take_back_disk(
+fn undrain_restores_removed_disk(
     map: &ClusterMap,
     overview: &ClusterOverview,
     target: DiskChangeTarget,

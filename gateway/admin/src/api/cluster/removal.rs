@@ -41,7 +41,7 @@ pub(super) struct RemovalLoss {
 /// # Errors
 /// `OperationAborted` if a Raft group would lose its majority, if uploads would begin to fail for lack of space, or if
 /// data would or might be lost and `accepts_loss` is not set.
-pub(super) async fn check_disk_removal(
+pub(super) async fn check_removal_and_assess_loss(
     client: &Client,
     map: &ClusterMap,
     new_map: &ClusterMap,
@@ -54,7 +54,7 @@ pub(super) async fn check_disk_removal(
     if removed.is_empty() {
         return Ok(RemovalLoss::default());
     }
-    let observation = observe_remaining_disks(client, new_map).await?;
+    let observation = observe_after_waiting_for_disks(client, new_map).await?;
     for group in &map.groups {
         let running = || group.replicas.iter().filter(|(_, disk)| observation.is_up(*disk));
         let staying = running().filter(|(_, disk)| !removed.contains(disk)).count();
@@ -75,7 +75,7 @@ pub(super) async fn check_disk_removal(
     let mut loss = RemovalLoss::default();
     let search = LostChunkSearch { client, map, new_map, observation: &observation, removed };
     loss.incomplete_reason =
-        match tokio::time::timeout(SEARCH_TIMEOUT, search.collect_lost_chunks(&mut loss.chunks)).await {
+        match tokio::time::timeout(SEARCH_TIMEOUT, search.expire_pending_and_collect_lost(&mut loss.chunks)).await {
             Ok(Ok(())) if loss.chunks.len() < MAX_LOST_CHUNKS => None,
             Ok(Err(error)) => Some(error.message().trim_end_matches('.').to_owned()),
             _ => Some("too many chunks are in doubt, or a disk does not respond".to_owned()),
@@ -95,7 +95,7 @@ pub(super) async fn check_disk_removal(
 
 /// Observes the cluster. A node that has just started reports the disks that it has not heard from yet as down, so this
 /// waits briefly for the disks that remain in `new_map`.
-async fn observe_remaining_disks(client: &Client, new_map: &ClusterMap) -> Result<ClusterObservation, S3Error> {
+async fn observe_after_waiting_for_disks(client: &Client, new_map: &ClusterMap) -> Result<ClusterObservation, S3Error> {
     let deadline = Instant::now() + DISK_DOWN_DELAY;
     loop {
         let observation = health::observe_cluster(client).await?;
@@ -142,7 +142,7 @@ struct LostChunkSearch<'a> {
 
 impl LostChunkSearch<'_> {
     /// Looks up the chunks in doubt: the damaged and queued ones if the other disks hold all the rest, or else all.
-    async fn collect_lost_chunks(&self, lost: &mut Vec<ChunkId>) -> Result<(), S3Error> {
+    async fn expire_pending_and_collect_lost(&self, lost: &mut Vec<ChunkId>) -> Result<(), S3Error> {
         let observation = self.observation;
         let with_gaps = self.observation.disks_with_gaps();
         let has_all_pieces =
@@ -162,7 +162,7 @@ impl LostChunkSearch<'_> {
                 let mut chunks: BTreeSet<ChunkId> = observation.reported_suspect_chunks(group);
                 chunks.extend(queue.iter().map(|entry| ChunkId { group, hash: entry.hash }));
                 for page in Vec::from_iter(chunks).chunks(PAGE_SIZE) {
-                    lost.extend(self.filter_lost_chunks(group, page.to_vec()).await?);
+                    lost.extend(self.find_chunks_lost_by_removal(group, page.to_vec()).await?);
                 }
                 continue;
             }
@@ -173,8 +173,11 @@ impl LostChunkSearch<'_> {
                 let Some(last) = hashes.last() else { break };
                 after = Some(*last);
                 lost.extend(
-                    self.filter_lost_chunks(group, hashes.into_iter().map(|hash| ChunkId { group, hash }).collect())
-                        .await?,
+                    self.find_chunks_lost_by_removal(
+                        group,
+                        hashes.into_iter().map(|hash| ChunkId { group, hash }).collect(),
+                    )
+                    .await?,
                 );
             }
         }
@@ -183,7 +186,7 @@ impl LostChunkSearch<'_> {
 
     /// Looks up chunks as they would be after the removal. Repeats that while a chunk seems lost and a disk that is up
     /// has not responded; the search's timeout ends this.
-    async fn locate_on_running_disks(&self, chunks: &[ChunkId]) -> Vec<ChunkPieces> {
+    async fn locate_until_none_in_doubt(&self, chunks: &[ChunkId]) -> Vec<ChunkPieces> {
         loop {
             let located = copies::locate_pieces_once(self.client, self.new_map, chunks, false).await;
             if !located.iter().any(|copies| self.is_in_doubt(copies)) {
@@ -199,11 +202,11 @@ impl LostChunkSearch<'_> {
             && pieces.any(|piece| piece.state == PieceState::Unreachable && self.observation.is_up(piece.disk))
     }
 
-    async fn filter_lost_chunks(&self, group: GroupId, chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, S3Error> {
+    async fn find_chunks_lost_by_removal(&self, group: GroupId, chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, S3Error> {
         let mut chunks = restore::exclude_awaited_chunks(self.client, chunks).await?;
         // Twice, because a move or a conversion can hide a chunk from one lookup.
         for _ in 0..2 {
-            let located = self.locate_on_running_disks(&chunks).await;
+            let located = self.locate_until_none_in_doubt(&chunks).await;
             chunks = located.iter().filter(|copies| !copies.is_recoverable()).map(|copies| copies.chunk).collect();
         }
         // Chunks that are lost already do not count.
@@ -214,7 +217,8 @@ impl LostChunkSearch<'_> {
                 && pieces.any(|piece| self.removed.contains(&piece.disk) && piece.state != PieceState::Missing)
         });
         let chunks: Vec<ChunkId> = dependent.map(|copies| copies.chunk).collect();
-        let needed = self.client.check_chunks_needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await?;
+        let needed =
+            self.client.query_which_chunks_needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await?;
         Ok(chunks.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect())
     }
 }

@@ -127,7 +127,7 @@ async fn check_removal(delay: Duration) -> Result<Option<String>, String> {
     let map = client.map();
     let mut new_map = ClusterMap::clone(&map);
     new_map.disks[0].state = DiskState::Removed;
-    check_disk_removal(&client, &map, &new_map, false)
+    check_removal_and_assess_loss(&client, &map, &new_map, false)
         .await
         .map(|loss| loss.warning())
         .map_err(|error| error.message().to_owned())

@@ -182,7 +182,7 @@ async fn examine_group(
     };
     let chunks: Vec<ChunkId> = chunks.into_iter().filter(|chunk| !awaited.contains(&chunk.hash)).collect();
     let located = copies::locate_pieces(client, map, &chunks, false).await;
-    let needed = client.check_chunks_needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
+    let needed = client.query_which_chunks_needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
     let needed = located.into_iter().zip(needed).filter_map(|(copies, is_needed)| is_needed.then_some(copies));
     let is_suspect = |copies: &ChunkPieces| {
         let looks_intact = copies.assigned.iter().all(|piece| piece.state == PieceState::Whole);

@@ -27,7 +27,7 @@ pub(super) async fn find_memory_shortages(client: &Client) -> Vec<MemoryShortage
     let up_disks = map.disks.iter().filter(|disk| Some(disk.node) != own_node && client.is_up(disk.id));
     let other_nodes: BTreeSet<_> = up_disks.map(|disk| disk.node).collect();
     let queries = other_nodes.into_iter().map(|node| async move {
-        let budget_names = timeout(DISK_TIMEOUT, client.scarce_memory_parts(node)).await.unwrap_or_default();
+        let budget_names = timeout(DISK_TIMEOUT, client.fetch_scarce_memory_parts(node)).await.unwrap_or_default();
         MemoryShortage { node_address: address(node), budget_names }
     });
     let mut shortages =

@@ -106,9 +106,9 @@ async fn gather_health_report(
         memory::find_memory_shortages(client),
         async { timeout(GROUP_TIMEOUT, deleted_buckets::sum_deleted_buckets(client)).await.ok().flatten() },
         events::sum_event_queues(client),
-        replication::collect_backlogs(client, &gateway.settings().replication, max_probe_age),
+        replication::collect_and_probe_backlogs(client, &gateway.settings().replication, max_probe_age),
         timeout(GROUP_TIMEOUT, backup::fetch_backup_overview(client)),
-        key_check::continue_key_check(gateway, client, GROUP_TIMEOUT),
+        key_check::check_keys_then_has_unchecked(gateway, client, GROUP_TIMEOUT),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| ReportedBackup {
         running: !backup.status.holds.is_empty(),
@@ -116,7 +116,7 @@ async fn gather_health_report(
         last_completed_ms: backup.status.last_completed.map(|last| last.time_ms),
     });
     let clock_problem = timeout(GROUP_TIMEOUT, client.detect_unset_clock()).await.ok().flatten();
-    let fatal_gateway_problem = gateway.master_key_problem().or(clock_problem);
+    let fatal_gateway_problem = gateway.all_master_keys_missing_problem().or(clock_problem);
     let mut observation = ClusterObservation {
         fatal_gateway_problem,
         space,
@@ -142,9 +142,10 @@ async fn gather_health_report(
     let pending = std::mem::take(&mut observation.pending_writes);
     let is_in_flight = async {
         status.queued_repairs == 0
-            || status.health == Health::Healthy && in_flight::are_all_repairs_in_flight(client, map).await
+            || status.health == Health::Healthy && in_flight::wait_for_queued_repairs(client, map).await
     };
-    let (is_in_flight, overdue) = tokio::join!(is_in_flight, in_flight::find_overdue_chunks(client, map, pending));
+    let (is_in_flight, overdue) =
+        tokio::join!(is_in_flight, in_flight::await_arrival_and_list_overdue(client, map, pending));
     observation.overdue_chunks = overdue;
     observation.suspects = evidence::examine_suspect_chunks(client, &observation, !is_in_flight).await;
     let is_unchanged = observation.suspects == SuspectChunkSummary::default() && observation.overdue_chunks.is_empty();

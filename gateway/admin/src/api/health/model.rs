@@ -64,7 +64,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
     findings.0.extend(outages);
     let is_metadata_down = !findings.0.is_empty();
     damage::add_damage_problems(&mut findings, observation, &facts);
-    if map.lacks_second_node() {
+    if map.outages_leave_under_two_nodes() {
         findings.add(
             Health::Unavailable,
             "too-few-nodes",
@@ -73,7 +73,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         );
     }
     findings.0.extend(others);
-    let progress = work::evaluate_background_work(&mut findings, observation, &facts, &spaces);
+    let progress = work::measure_work_and_add_problems(&mut findings, observation, &facts, &spaces);
     if observation.is_audit_due() {
         let cause = "It is not known yet whether all objects can be read after `cairn recover`.";
         let action = "Wait for the audit of their chunks. It needs every metadata group, and the disks that hold data.";
@@ -102,7 +102,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
     add_replication_problems(&mut findings, observation);
     let analysis =
         SpaceAnalysis::new(facts, observation.level, observation.backup.is_some_and(|backup| backup.running));
-    add_space_problems(&mut findings, observation, &analysis);
+    add_space_problems_and_advice(&mut findings, observation, &analysis);
     if findings.has_kind("data-unavailable") {
         // The usual advice includes replacing the disks.
         achieved.shortfall = Some("Too many disks are down to read all data.".to_owned());
@@ -117,7 +117,9 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         () if findings.has_kind("data-unavailable") => ClusterCondition::DataUnavailable,
         () if findings.has_kind("data-lost") => ClusterCondition::DataLost,
         () if findings.has_kind("restore-unfinished") => ClusterCondition::Restoring,
-        () if map.lacks_second_node() || observation.lacks_space_for_writes(map) => ClusterCondition::WritesFail,
+        () if map.outages_leave_under_two_nodes() || observation.lacks_space_for_writes(map) => {
+            ClusterCondition::WritesFail
+        }
         () if achieved.unknown.is_some() || findings.has_kind("data-unchecked") || observation.is_audit_due() => {
             ClusterCondition::ToleranceUnknown
         }
@@ -175,7 +177,11 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
 }
 
 /// Adds the obstacles to freeing space. The advice concerns all disks, so only the first that lacks space gets it.
-fn add_space_problems(findings: &mut HealthFindings, observation: &ClusterObservation, analysis: &SpaceAnalysis<'_>) {
+fn add_space_problems_and_advice(
+    findings: &mut HealthFindings,
+    observation: &ClusterObservation,
+    analysis: &SpaceAnalysis<'_>,
+) {
     let full_disk_problems =
         findings.0.iter_mut().filter(|(_, problem)| matches!(problem.kind, "disk-full" | "disk-nearly-full"));
     if let Some((_, problem)) = full_disk_problems.min_by_key(|(health, _)| std::cmp::Reverse(*health))

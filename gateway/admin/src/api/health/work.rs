@@ -20,7 +20,7 @@ pub(super) struct WorkProgress {
 }
 
 /// Measures the unfinished work, and adds a problem for it.
-pub(super) fn evaluate_background_work(
+pub(super) fn measure_work_and_add_problems(
     findings: &mut HealthFindings,
     observation: &ClusterObservation,
     facts: &ClusterFacts<'_>,
@@ -74,7 +74,7 @@ pub(super) fn evaluate_background_work(
     let is_checking = observation.is_checking_placement();
     let is_planning = || {
         observation.newest_epoch > Some(map.epoch)
-            || facts.has_pending_changes()
+            || facts.has_planned_map_changes()
             || cairn_storage_balance::plan_placement_step(map, &[]).is_some()
     };
     if parts.is_empty() && (is_checking || is_planning()) {

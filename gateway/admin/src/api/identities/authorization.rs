@@ -20,7 +20,7 @@ use tokio::sync::SemaphorePermit;
 ///
 /// # Errors
 /// `AccessDenied`, `SlowDown`, or the root group is unavailable.
-pub(crate) async fn authorize_identity_read(
+pub(crate) async fn authorize_read_and_take_permit(
     gateway: &Gateway,
     pass: AuthorizedPass,
     request: &GatewayRequest,
@@ -62,8 +62,8 @@ pub(crate) async fn authorize_identity_read(
 /// cache, and came before the body, which a client can hold back until after its rights are revoked.
 ///
 /// # Errors
-/// As [`authorize_identity_read`].
-pub(crate) async fn authorize_identity_change(
+/// As [`authorize_read_and_take_permit`].
+pub(crate) async fn audit_and_authorize_change(
     gateway: &Gateway,
     pass: AuthorizedPass,
     request: &GatewayRequest,

@@ -32,7 +32,10 @@ async fn add_keyless_user(name: String, id: UserId, editor: IdentityEditor) -> H
     editor.authorize_and_apply(RootCommand::AddUser { user }).await
 }
 
-pub(super) async fn declare_key(PathParams([access_key]): PathParams<1>, mut editor: IdentityEditor) -> HandlerResult {
+pub(super) async fn add_key_or_set_its_secret(
+    PathParams([access_key]): PathParams<1>,
+    mut editor: IdentityEditor,
+) -> HandlerResult {
     let DeclaredKey { user, secret_key: SecretKeyText(secret_key) } =
         editor.read_json("The body must be JSON with the string fields \"user\" and \"secret_key\".").await?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);

@@ -14,7 +14,7 @@ use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::IamEntityKind;
 use serde::de::DeserializeOwned;
 
-use super::authorization::authorize_identity_change;
+use super::authorization::audit_and_authorize_change;
 
 /// An authorized request to change identities. It hides the cluster's client, so that every change is checked.
 pub(super) struct IdentityEditor {
@@ -55,7 +55,7 @@ impl IdentityEditor {
 
     /// Checks and applies a command. The result is 204, unless the root group rejects the command.
     pub(super) async fn authorize_and_apply(&self, command: RootCommand) -> HandlerResult {
-        authorize_identity_change(&self.gateway, self.pass, &self.request, &command).await?;
+        audit_and_authorize_change(&self.gateway, self.pass, &self.request, &command).await?;
         apply_change_and_refresh(&self.gateway, self.pass, command).await.map(|_| no_content())
     }
 

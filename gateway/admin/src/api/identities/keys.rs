@@ -53,7 +53,7 @@ pub(super) async fn enable_or_disable_key(
     change_additional_key(&editor, access_key, change).await
 }
 
-pub(super) async fn replace_secret(
+pub(super) async fn regenerate_secret(
     PathParams([access_key]): PathParams<1>,
     editor: IdentityEditor,
 ) -> JsonResult<KeyPair> {

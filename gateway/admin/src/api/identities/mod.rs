@@ -15,7 +15,7 @@ use cairn_gateway_core::routing::extract::PathParams;
 use cairn_gateway_core::routing::response::SortedJson;
 use cairn_gateway_iam::identities::CurrentUsers;
 
-pub(super) use self::authorization::authorize_identity_read;
+pub(super) use self::authorization::authorize_read_and_take_permit;
 
 pub(super) fn routes() -> RouterBuilder {
     RouterBuilder::default()
@@ -34,11 +34,11 @@ pub(super) fn routes() -> RouterBuilder {
             views::describe_key(&table, &key).map(SortedJson)
         })
         .bind(ROUTES.add_key, keys::add_key)
-        .bind(ROUTES.declare_key, declared::declare_key)
+        .bind(ROUTES.declare_key, declared::add_key_or_set_its_secret)
         .bind(ROUTES.verify_key, declared::verify_secret)
         .bind(ROUTES.change_key, keys::update_key)
         .bind(ROUTES.switch_key, keys::enable_or_disable_key)
-        .bind(ROUTES.new_secret, keys::replace_secret)
+        .bind(ROUTES.new_secret, keys::regenerate_secret)
         .bind(ROUTES.remove_key, keys::remove_key)
         // Groups
         .bind(ROUTES.groups, async |CurrentUsers(table)| SortedJson(views::list_groups(&table)))

@@ -36,7 +36,7 @@ pub(super) async fn set_attached<const ATTACHED: bool>(
     let builtin = is_built_in(&editor, &policy).await?;
     editor
         .authorize_and_apply(RootCommand::Attach {
-            holder: parse_holder(&kind, name),
+            holder: parse_user_or_group(&kind, name),
             policy,
             attached: ATTACHED,
             builtin,
@@ -52,7 +52,7 @@ pub(super) async fn put_inline(
     let text = validated_policy_text(&editor.read_body().await?, PolicyKind::Identity)?;
     editor
         .authorize_and_apply(RootCommand::SetInline {
-            holder: parse_holder(&kind, name),
+            holder: parse_user_or_group(&kind, name),
             name: policy,
             text: Some(text),
         })
@@ -64,11 +64,15 @@ pub(super) async fn remove_inline(
     editor: IdentityEditor,
 ) -> HandlerResult {
     editor
-        .authorize_and_apply(RootCommand::SetInline { holder: parse_holder(&kind, name), name: policy, text: None })
+        .authorize_and_apply(RootCommand::SetInline {
+            holder: parse_user_or_group(&kind, name),
+            name: policy,
+            text: None,
+        })
         .await
 }
 
-fn parse_holder(kind: &str, name: String) -> PolicyHolderName {
+fn parse_user_or_group(kind: &str, name: String) -> PolicyHolderName {
     if kind == "users" { PolicyHolderName::User(name) } else { PolicyHolderName::Group(name) }
 }
 

@@ -9,7 +9,7 @@ use cairn_gateway_maintenance::restore::wire::{
 };
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_sse::{InheritKeysError, inherit_bucket_keys};
+use cairn_gateway_sse::{InheritKeysError, reseal_keys_for_other_bucket};
 use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands};
 use cairn_storage_api::seal::Keyring;
@@ -21,7 +21,7 @@ use super::target::{BucketRestoreProgress, RestoreLookup, RestoringBucket, resto
 const MAX_SOURCE_LEN: usize = 512;
 
 /// Begins a run of the restore into the bucket `name`. `root` is the id of the cluster's root user.
-pub async fn begin_bucket_restore(
+pub async fn begin_or_resume_bucket_restore(
     gateway: &Gateway,
     pass: AuthorizedPass,
     name: &str,
@@ -36,7 +36,9 @@ pub async fn begin_bucket_restore(
     }
     if let Some(entry) = gateway.read_directory_entry(pass, name).await? {
         match RestoringBucket::load(gateway, pass, entry.clone()).await? {
-            RestoreLookup::Restoring(target) => return resume_restore(*target, pass, root, &request).await,
+            RestoreLookup::Restoring(target) => {
+                return take_over_unfinished_restore(*target, pass, root, &request).await;
+            }
             RestoreLookup::NotRestoring => return Err(bucket_exists_error(name)),
             // An interrupted deletion or creation still holds the name.
             RestoreLookup::Absent => release_bucket_name(gateway, pass, entry).await?,
@@ -45,7 +47,7 @@ pub async fn begin_bucket_restore(
     create_restore_bucket(gateway, pass, name, resolve_owner(gateway, &request.owner, root).await?, request).await
 }
 
-async fn resume_restore(
+async fn take_over_unfinished_restore(
     mut target: RestoringBucket<'_>,
     pass: AuthorizedPass,
     root: UserId,
@@ -138,8 +140,10 @@ fn initial_settings(
     let mut settings = vec![(BucketSetting::Fork, progress.encode()?)];
     for (setting, value) in &request.settings {
         let value = match setting {
-            BucketSetting::Keys => inherit_bucket_keys(unsealing_keyring, request.id, value, sealing_keyring, id)
-                .map_err(inherit_error_to_s3)?,
+            BucketSetting::Keys => {
+                reseal_keys_for_other_bucket(unsealing_keyring, request.id, value, sealing_keyring, id)
+                    .map_err(inherit_error_to_s3)?
+            }
             _ if SettingRestorePhase::for_setting(*setting) == SettingRestorePhase::AtBegin => value.clone(),
             _ => {
                 return Err(S3Error::with_message(
@@ -170,7 +174,7 @@ async fn resolve_owner(gateway: &Gateway, owner: &RestoreOwner, root: UserId) ->
             Some(_) => return Ok(*id),
             None => format!("The bucket's owner, {name}, is not a user of this cluster. Choose one with --owner."),
         },
-        RestoreOwner::Named(name) => match gateway.user_by_name(name).await? {
+        RestoreOwner::Named(name) => match gateway.find_user_with_disabled_flag(name).await? {
             Some((user, _)) => return Ok(user.id),
             None => format!("There is no user {name}."),
         },

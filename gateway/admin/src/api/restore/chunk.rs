@@ -13,7 +13,7 @@ use futures::TryStreamExt;
 use http::header;
 
 /// Stores the request body as the chunk with this hash. The signature covers the hash, and so the body.
-pub async fn store_backup_chunk(
+pub async fn store_restored_chunk(
     gateway: &Gateway,
     pass: AuthorizedPass,
     request: GatewayRequest,

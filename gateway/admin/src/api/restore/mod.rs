@@ -30,7 +30,7 @@ pub(super) fn routes() -> RouterBuilder {
         .bind(ROUTES.restore_key, agree_on_key)
         .bind(ROUTES.begin_restore, handle_begin_bucket_restore)
         .bind(ROUTES.restore_step, apply_step)
-        .bind(ROUTES.abandon_restore, abandon_bucket_restore)
+        .bind(ROUTES.abandon_restore, abandon_restore_and_open_bucket)
         .layer(from_fn(require_level))
 }
 
@@ -46,7 +46,7 @@ async fn put_chunk(
     PathParams([group, hash]): PathParams<2>,
     request: GatewayRequest,
 ) -> HandlerResult {
-    chunk::store_backup_chunk(&gateway, pass, request, &group, &hash).await?;
+    chunk::store_restored_chunk(&gateway, pass, request, &group, &hash).await?;
     Ok(json_response(EmptyResponse {}))
 }
 
@@ -56,7 +56,9 @@ async fn check_chunks(
     QueryParams(query): QueryParams,
 ) -> HandlerResult {
     let group = chunk::parse_existing_group(&client, &group)?;
-    cluster::fsck_chunk_page(&client, group, query.get("after"), query.has("repair")).await.map(json_response)
+    cluster::fsck_page_and_maybe_queue_repair(&client, group, query.get("after"), query.has("repair"))
+        .await
+        .map(json_response)
 }
 
 async fn end_cluster_restore(AuthorizedClient(client): AuthorizedClient) -> HandlerResult {
@@ -64,7 +66,7 @@ async fn end_cluster_restore(AuthorizedClient(client): AuthorizedClient) -> Hand
 }
 
 async fn agree_on_key(_: AuthorizedPass, gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
-    key::agree_on_transport_key(&gateway.settings().keyring, &read_wire_body(&gateway, &mut request).await?)
+    key::generate_sealed_transport_key(&gateway.settings().keyring, &read_wire_body(&gateway, &mut request).await?)
         .map(json_response)
 }
 
@@ -76,7 +78,9 @@ async fn handle_begin_bucket_restore(
 ) -> HandlerResult {
     request.trail.record_bucket_and_key(&name, "");
     let body = read_wire_body(&gateway, &mut request).await?;
-    Box::pin(begin::begin_bucket_restore(&gateway, pass, &name, request.caller.owner, body)).await.map(json_response)
+    Box::pin(begin::begin_or_resume_bucket_restore(&gateway, pass, &name, request.caller.owner, body))
+        .await
+        .map(json_response)
 }
 
 async fn apply_step(
@@ -94,14 +98,14 @@ async fn apply_step(
     .await
 }
 
-async fn abandon_bucket_restore(
+async fn abandon_restore_and_open_bucket(
     gateway: Gateway,
     pass: AuthorizedPass,
     PathParams([name]): PathParams<1>,
     request: GatewayRequest,
 ) -> HandlerResult {
     request.trail.record_bucket_and_key(&name, "");
-    RestoringBucket::load_by_name(&gateway, pass, &name).await?.open_to_requests().await?;
+    RestoringBucket::load_by_name(&gateway, pass, &name).await?.abort_uploads_and_end_restore().await?;
     tracing::warn!(bucket = name, "the restore of a bucket was abandoned");
     Ok(json_response(EmptyResponse {}))
 }

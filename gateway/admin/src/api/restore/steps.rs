@@ -61,13 +61,13 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
             return Ok(json_response(put_part(&target, &key, upload, part, data).await?));
         }
         BucketRestoreStep::Annotate { key, version, name, record, data } => {
-            put_annotation(&target, &key, version, &name, *record, data).await?
+            put_annotation_unless_locked(&target, &key, version, &name, *record, data).await?
         }
         BucketRestoreStep::SetModified { key, version, modified_ms } => {
-            set_modified_time(&target, &key, version, modified_ms, None).await?
+            set_modified_time_and_lineage(&target, &key, version, modified_ms, None).await?
         }
         BucketRestoreStep::SetLineage { key, version, modified_ms, lineage } => {
-            set_modified_time(&target, &key, version, modified_ms, Some(lineage)).await?
+            set_modified_time_and_lineage(&target, &key, version, modified_ms, Some(lineage)).await?
         }
         BucketRestoreStep::SetVersioning { enabled } => {
             let state = if enabled { "Enabled" } else { "Suspended" };
@@ -77,7 +77,9 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
             target.progress.after = Some(after);
             target.save_progress().await?;
         }
-        BucketRestoreStep::Finish { settings, quota } => finish_restore(target, settings, quota).await?,
+        BucketRestoreStep::Finish { settings, quota } => {
+            apply_settings_and_open_bucket(target, settings, quota).await?
+        }
         BucketRestoreStep::Count { .. } | BucketRestoreStep::Checkpoint { .. } | BucketRestoreStep::PutMany { .. } => {
             return Err(invalid_argument("The step exceeds a limit."));
         }
@@ -134,7 +136,7 @@ async fn put_version_with_original_time(
     let modified_ms = record.modified_ms;
     let lineage = Lineage::from_record(&record);
     let version = write_version(target, &key, record, content).await?;
-    set_modified_time(target, &key, version, modified_ms, Some(lineage)).await?;
+    set_modified_time_and_lineage(target, &key, version, modified_ms, Some(lineage)).await?;
     Ok(version)
 }
 
@@ -199,7 +201,7 @@ async fn put_delete_marker(target: &RestoringBucket<'_>, key: &str, owner: UserI
     }
 }
 
-async fn set_modified_time(
+async fn set_modified_time_and_lineage(
     target: &RestoringBucket<'_>,
     key: &str,
     version: VersionId,
@@ -261,7 +263,7 @@ async fn put_part(
     target.submit(command).await.map(|_| CompletedPartRef { number, id })
 }
 
-async fn put_annotation(
+async fn put_annotation_unless_locked(
     target: &RestoringBucket<'_>,
     key: &str,
     version: VersionId,
@@ -291,7 +293,7 @@ async fn put_annotation(
     }
 }
 
-async fn finish_restore(
+async fn apply_settings_and_open_bucket(
     mut target: RestoringBucket<'_>,
     settings: Vec<(BucketSetting, Bytes)>,
     quota: Option<Quota>,
@@ -307,7 +309,7 @@ async fn finish_restore(
     for (setting, value) in settings {
         target.set_setting(setting, Some(value)).await?;
     }
-    target.open_to_requests().await?;
+    target.abort_uploads_and_end_restore().await?;
     tracing::info!(bucket = name, "a bucket was restored");
     Ok(())
 }

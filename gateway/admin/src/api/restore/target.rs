@@ -111,7 +111,9 @@ impl<'a> RestoringBucket<'a> {
                     Err(Rejection::ShareExceeded(objects, bytes)) => UsageAmount { objects, bytes },
                     result => return Ok(result),
                 };
-            if !Box::pin(shares::try_enlarge_share(self.client, owner, group, growth, attempt == 0)).await? {
+            if !Box::pin(shares::enlarge_share_unless_exhausted(self.client, owner, group, growth, attempt == 0))
+                .await?
+            {
                 return Ok(Err(Rejection::QuotaExceeded));
             }
         }
@@ -153,7 +155,7 @@ impl<'a> RestoringBucket<'a> {
     }
 
     /// Ends the restore, and opens the bucket to S3 requests.
-    pub async fn open_to_requests(mut self) -> Result<(), S3Error> {
+    pub async fn abort_uploads_and_end_restore(mut self) -> Result<(), S3Error> {
         self.abort_uploads().await?;
         self.set_setting(BucketSetting::Fork, None).await?;
         self.gateway.invalidate_bucket(&self.entry.name);

@@ -13,7 +13,7 @@ use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::acl::{Acl, AclPermission, Grantee};
 use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_protocol::bucket_settings::setting_names;
+use cairn_gateway_protocol::bucket_settings::setting_name_and_subresource;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::query::ListFrom;
@@ -68,14 +68,14 @@ fn copied_settings() -> impl Iterator<Item = BucketSetting> {
     BucketSetting::ALL.into_iter().filter(|setting| standby_treatment(*setting) == StandbyTreatment::Copied)
 }
 
-pub(super) async fn export_bucket(
+pub(super) async fn export_bucket_settings(
     gateway: &Gateway,
     pass: AuthorizedPass,
     users: &[UserRecord],
     name: &str,
 ) -> Result<SiteBucket, S3Error> {
     let client = gateway.client(pass);
-    let entry = quota::find_active_bucket(client, name).await?;
+    let entry = quota::require_active_bucket(client, name).await?;
     let DirectoryEntry { id: bucket, group, owner, .. } = entry;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
     settings.epoch.ok_or_else(|| no_such_bucket(name))?;
@@ -95,9 +95,14 @@ pub(super) async fn export_bucket(
     });
     let left_out =
         settings.values.iter().filter(|(setting, _)| standby_treatment(*setting) == StandbyTreatment::LeftOut);
-    let left_out = left_out.map(|(setting, _)| setting_names(*setting).name).chain(has_history.then_some("history"));
+    let left_out = left_out
+        .map(|(setting, _)| setting_name_and_subresource(*setting).name)
+        .chain(has_history.then_some("history"));
     let export_entry = |setting| {
-        Some((setting_names(setting).name.to_owned(), export_setting(setting, settings.get(setting)?, users, owner)?))
+        Some((
+            setting_name_and_subresource(setting).name.to_owned(),
+            export_setting(setting, settings.get(setting)?, users, owner)?,
+        ))
     };
     let rules =
         settings.get(BucketSetting::Replication).and_then(|value| ReplicationConfig::decode(value)).unwrap_or_default();
@@ -144,7 +149,7 @@ fn export_setting(setting: BucketSetting, value: &Bytes, users: &[UserRecord], o
                 group => Some((group.uri()?, permission)),
             };
             let list: Vec<_> =
-                Acl::decode_or_owner_only(Some(value), owner).0.into_iter().filter_map(with_name).collect();
+                Acl::decode_or_owner_only_if_absent(Some(value), owner).0.into_iter().filter_map(with_name).collect();
             (list != [(user_name_by_id(users, owner)?, AclPermission::FullControl)]).then(|| to_sorted_json(&list))
         }
         BucketSetting::Grants => {
@@ -197,7 +202,7 @@ fn import_setting(setting: BucketSetting, text: &str, users: &[UserRecord], owne
 }
 
 /// Creates the bucket with all its settings in one step, or changes those that differ.
-pub(super) async fn import_bucket(
+pub(super) async fn create_or_update_bucket_from_copy(
     gateway: &Gateway,
     pass: AuthorizedPass,
     users: &[UserRecord],
@@ -211,14 +216,14 @@ pub(super) async fn import_bucket(
     let owner = user_id_by_name(users, &copy.owner).ok_or(Code::NoSuchUser)?;
     let mut values = SettingValues::new();
     for (key, text) in &copy.settings {
-        let setting = copied_settings().find(|setting| setting_names(*setting).name == key);
+        let setting = copied_settings().find(|setting| setting_name_and_subresource(*setting).name == key);
         let value = setting
             .and_then(|setting| import_setting(setting, text, users, owner))
             .filter(|value| value.len() <= MAX_SETTING_LEN);
         let message = || format!("The setting {key} is unknown or malformed, or names a user that this cluster lacks.");
         values.extend([setting.zip(value).ok_or_else(|| S3Error::with_message(Code::InvalidArgument, message()))?]);
     }
-    let entry = reserve_bucket_name(gateway, pass, name, owner).await?;
+    let entry = reserve_name_or_get_owned_bucket(gateway, pass, name, owner).await?;
     let bucket = entry.id;
     let group = entry.group;
     let is_new = entry.state == DirectoryState::Creating;
@@ -253,7 +258,7 @@ pub(super) async fn import_bucket(
 }
 
 /// Returns the directory entry of `owner`'s bucket, and reserves the name if it is free.
-async fn reserve_bucket_name(
+async fn reserve_name_or_get_owned_bucket(
     gateway: &Gateway,
     pass: AuthorizedPass,
     name: &str,

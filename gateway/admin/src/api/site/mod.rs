@@ -67,7 +67,7 @@ async fn describe_bucket(
     CurrentUsers(table): CurrentUsers,
     PathParams([name]): PathParams<1>,
 ) -> HandlerResult {
-    buckets::export_bucket(&gateway, pass, &table.users, &name).await.map(json_response)
+    buckets::export_bucket_settings(&gateway, pass, &table.users, &name).await.map(json_response)
 }
 
 async fn copy_bucket(
@@ -78,7 +78,14 @@ async fn copy_bucket(
 ) -> HandlerResult {
     let table = load_user_table(&gateway, pass).await?;
     request.trail.record_bucket_and_key(&name, "");
-    buckets::import_bucket(&gateway, pass, &table.users, &name, read_json_body(&gateway, &mut request).await?).await?;
+    buckets::create_or_update_bucket_from_copy(
+        &gateway,
+        pass,
+        &table.users,
+        &name,
+        read_json_body(&gateway, &mut request).await?,
+    )
+    .await?;
     Ok(no_content())
 }
 

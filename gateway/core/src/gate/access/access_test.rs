@@ -291,15 +291,15 @@ async fn a_missing_key_is_reported_only_to_callers_who_may_list() {
         Some(&bucket_policy("Allow", "\"*\"", "s3:GetObject", "b/*")),
     );
     let access = authorize_user(&gateway, &ben, "b").await.unwrap();
-    assert_eq!(access.missing_key_error(no_such_key()).await.code, Code::AccessDenied);
+    assert_eq!(access.no_such_key_or_access_denied(no_such_key()).await.code, Code::AccessDenied);
     assert_eq!(
-        authorize_user(&gateway, &anna, "b").await.unwrap().missing_key_error(no_such_key()).await.code,
+        authorize_user(&gateway, &anna, "b").await.unwrap().no_such_key_or_access_denied(no_such_key()).await.code,
         Code::NoSuchKey
     );
     let policy_text = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:ListBucket"],
         "Resource": ["arn:aws:s3:::b", "arn:aws:s3:::b/*"]}}"#;
     fake.0.lock().set_bucket_setting(id, BucketSetting::Policy, Some(policy_text));
-    assert_eq!(access.missing_key_error(no_such_key()).await.code, Code::NoSuchKey);
+    assert_eq!(access.no_such_key_or_access_denied(no_such_key()).await.code, Code::NoSuchKey);
 }
 
 #[tokio::test]
@@ -433,7 +433,7 @@ async fn large_settings_are_loaded_once_per_change() {
     let anna = fake.add_user("anna", false);
     let id = fake.add_bucket("b", anna.id);
     let entry = Arc::new(fake.0.lock().directory["b"].clone());
-    let load_bucket = async || Bucket::load_from_entry(&gateway, entry.clone()).await.unwrap();
+    let load_bucket = async || Bucket::load_from_entry_and_cache(&gateway, entry.clone()).await.unwrap();
     let long_policy = bucket_policy(
         "Allow",
         &format!("{{\"AWS\": \"arn:aws:iam::000000000000:user/{}\"}}", "a".repeat(4_000)),

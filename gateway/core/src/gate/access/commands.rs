@@ -36,19 +36,20 @@ impl BucketAccess {
 
     /// Sends a command built from the bucket settings in `authorized`. If the settings have changed, reauthorizes the
     /// request and returns `Rejection::SettingsChanged`, whereas [`Self::submit_command`] retries.
-    pub async fn submit_under_settings<C: TypedCommand>(
+    pub async fn submit_unless_settings_changed<C: TypedCommand>(
         &self,
         authorized: &Bucket,
         build_command: impl Fn(BucketId) -> C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
         let entry = &authorized.entry;
-        let result = self.send_within_quota(authorized, None, || Ok(build_command(entry.id).encode())).await?;
+        let result =
+            self.send_retrying_for_quota_or_space(authorized, None, || Ok(build_command(entry.id).encode())).await?;
         match &result {
             Err(Rejection::UnknownBucket) => {
                 self.resolve_bucket_again(authorized).await?;
                 return Ok(Err(Rejection::SettingsChanged));
             }
-            Err(Rejection::SettingsChanged) => drop(self.reload_and_reauthorize(authorized).await?),
+            Err(Rejection::SettingsChanged) => drop(self.update_settings_and_reauthorize(authorized).await?),
             _ => {}
         }
         Ok(C::decode_applied(result)?)
@@ -63,10 +64,13 @@ impl BucketAccess {
     ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
         for _ in 0..MAX_SETTINGS_ATTEMPTS {
             let cached = self.loaded_bucket();
-            match self.send_within_quota(&cached, source_epoch, || build_command(&cached).map(C::encode)).await? {
+            match self
+                .send_retrying_for_quota_or_space(&cached, source_epoch, || build_command(&cached).map(C::encode))
+                .await?
+            {
                 Err(Rejection::UnknownBucket) => self.resolve_bucket_again(&cached).await?,
                 Err(Rejection::SettingsChanged) => {
-                    let reloaded = self.reload_and_reauthorize(&cached).await?;
+                    let reloaded = self.update_settings_and_reauthorize(&cached).await?;
                     let were_objects_checked =
                         cached.ownership.enables_acls() && !evaluation::uses_existing_tags(&self.caller, &reloaded);
                     let needs_object =

@@ -20,7 +20,7 @@ impl BucketAccess {
     /// # Errors
     /// `AccessDenied`.
     pub async fn authorize_extra_action_on(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
-        self.add_action_or_refresh(self.build_extra_action(action, key, self.requested_version())).await
+        self.authorize_and_add_with_refresh(self.build_extra_action(action, key, self.requested_version())).await
     }
 
     /// Authorizes an extra action on `key`, as [`Self::authorize_extra_action_on`] does, but with `etag` as that action's own `If-Match`
@@ -31,7 +31,7 @@ impl BucketAccess {
         key: &str,
         etag: Option<&str>,
     ) -> Result<(), S3Error> {
-        self.add_action_or_refresh(ExtraAction {
+        self.authorize_and_add_with_refresh(ExtraAction {
             if_match: etag.map(str::to_owned),
             ..self.build_extra_action(action, key, self.requested_version())
         })
@@ -76,7 +76,7 @@ impl BucketAccess {
         ExtraAction { action, key: key.to_owned(), version: version.clone(), if_match }
     }
 
-    async fn add_action_or_refresh(&self, extra: ExtraAction) -> Result<(), S3Error> {
+    async fn authorize_and_add_with_refresh(&self, extra: ExtraAction) -> Result<(), S3Error> {
         if self.authorize_and_add_action(extra.clone()).is_ok() {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl BucketAccess {
     /// Authorizes reading the given version of an object, for a request whose response reveals something about it.
     pub async fn authorize_read_version(&self, key: &str, version: &RequestedVersion) -> Result<(), S3Error> {
         let [action] = *get_object_actions(version);
-        self.add_action_or_refresh(self.build_extra_action(action, key, version)).await?;
+        self.authorize_and_add_with_refresh(self.build_extra_action(action, key, version)).await?;
         if evaluation::depends_on_object(&self.caller, &self.loaded_bucket(), action, key) {
             // The decision depends on the object, and `query_bucket_group` evaluates it.
             let selector = version.to_selector()?;
@@ -143,7 +143,7 @@ impl BucketAccess {
     }
 
     /// Checks that no policy of the caller denies a `kms:` action on the KMS key with this id. No Allow is needed.
-    pub fn authorize_kms_action(&self, action: &str, key_id: &str) -> Result<(), S3Error> {
+    pub fn check_kms_action_not_denied(&self, action: &str, key_id: &str) -> Result<(), S3Error> {
         let resource = kms_key_arn(key_id);
         let trail = self.request_context().trail();
         if !evaluation::is_denied_by_caller_policies(&self.caller, action, &resource, || self.condition_values(), trail)

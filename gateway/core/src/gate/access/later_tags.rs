@@ -66,7 +66,7 @@ impl BucketAccess {
     }
 
     /// Checks that no statement denies the request's actions on an object of a view under its later tags.
-    pub(super) async fn authorize_later_tags(
+    pub(super) async fn load_and_authorize_later_tags(
         &self,
         loaded_bucket: &Bucket,
         point: &HistoryPoint,

@@ -33,7 +33,7 @@ pub(super) use self::purpose::{AccessPurpose, HistoryView};
 use self::requirements::AddedRequirements;
 pub(super) use self::scope::AccessScope;
 use super::AuthorizedPass;
-use super::anonymous::{MAX_BUCKET_NAME_LEN, load_bucket_for_anonymous};
+use super::anonymous::{MAX_BUCKET_NAME_LEN, load_bucket_caching_absence};
 use super::evaluation::{self, ActionVerdict};
 use super::request_context::AuthorizationContext;
 use super::responses::{object_in_response, settings_epoch_in};
@@ -125,7 +125,7 @@ impl BucketAccess {
         }
         // This function boxes its rare paths. Otherwise they would enlarge every request's future, which is copied.
         let bucket = match caller.is_anonymous() {
-            true => Box::pin(load_bucket_for_anonymous(gateway, &scope.bucket_name)).await?,
+            true => Box::pin(load_bucket_caching_absence(gateway, &scope.bucket_name)).await?,
             false => Box::pin(Bucket::load_by_name(gateway, &scope.bucket_name)).await?,
         };
         let access = Self::new_unchecked(gateway, caller, request_context, scope, &bucket);
@@ -156,7 +156,7 @@ impl BucketAccess {
     ///
     /// # Errors
     /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-    pub async fn reload_and_authorize(&self) -> Result<Arc<Bucket>, S3Error> {
+    pub async fn load_by_name_and_authorize(&self) -> Result<Arc<Bucket>, S3Error> {
         let bucket = Box::pin(Bucket::load_by_name(&self.gateway, &self.scope.bucket_name)).await?;
         self.authorize_all_requirements(&bucket)?;
         Ok(bucket)
@@ -220,7 +220,7 @@ impl BucketAccess {
     }
 
     /// Returns the error for a missing object: `no_such_key` if the caller may list the bucket, else `AccessDenied`.
-    pub async fn missing_key_error(&self, no_such_key: S3Error) -> S3Error {
+    pub async fn no_such_key_or_access_denied(&self, no_such_key: S3Error) -> S3Error {
         // Evaluate as a listing whose prefix is this key.
         let request_context = self.request_context().for_listing_prefix(&self.scope.key);
         let context = request_context.condition_values(self.gateway.settings());
@@ -260,7 +260,7 @@ impl BucketAccess {
                 }
                 // Authorization must use the same bucket and settings epoch as the response.
                 Some(response_epoch) if response_epoch != *epoch => {
-                    let reloaded = self.reload_and_reauthorize(&cached).await?;
+                    let reloaded = self.update_settings_and_reauthorize(&cached).await?;
                     if (reloaded.entry.id, reloaded.epoch) != (entry.id, response_epoch) {
                         continue;
                     }
@@ -280,7 +280,7 @@ impl BucketAccess {
                 if let Some(view) =
                     self.history_view().filter(|_| evaluation::uses_existing_tags(&self.caller, &latest))
                 {
-                    Box::pin(self.authorize_later_tags(&latest, &view.point, key, object)).await?;
+                    Box::pin(self.load_and_authorize_later_tags(&latest, &view.point, key, object)).await?;
                 }
             }
             return Ok((cached.entry.clone(), Q::decode(response)?));
@@ -312,7 +312,7 @@ impl BucketAccess {
     /// Resolves the bucket's name again after its metadata group reported an unknown bucket.
     async fn resolve_bucket_again(&self, cached: &Bucket) -> Result<(), S3Error> {
         self.gateway.invalidate_bucket(&self.scope.bucket_name);
-        let reloaded = self.reload_and_authorize().await?;
+        let reloaded = self.load_by_name_and_authorize().await?;
         if reloaded.entry.id == cached.entry.id {
             // It is being deleted.
             return Err(no_such_bucket(self.bucket_name()));
@@ -323,8 +323,8 @@ impl BucketAccess {
 
     /// Reloads the bucket's settings and reauthorizes the request, after the metadata group reported a different
     /// settings epoch.
-    async fn reload_and_reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
-        let reloaded = Box::pin(Bucket::load_from_entry(&self.gateway, cached.entry.clone())).await?;
+    async fn update_settings_and_reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
+        let reloaded = Box::pin(Bucket::load_from_entry_and_cache(&self.gateway, cached.entry.clone())).await?;
         if reloaded.epoch.is_none() {
             self.resolve_bucket_again(cached).await?;
             return Ok(self.loaded_bucket());

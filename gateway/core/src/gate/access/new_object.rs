@@ -18,7 +18,7 @@ impl BucketAccess {
             return Ok(());
         }
         let acl = self.requirements.lock().new_object.acl.get_or_insert_with(|| requested_acl.clone()).clone();
-        self.check_new_object_or_refresh().await?;
+        self.authorize_new_object_with_refresh().await?;
         match acl {
             RequestedAcl::Grants(grants) => self.gateway.check_grantees_exist(&grants).await,
             RequestedAcl::Nothing | RequestedAcl::Canned(_) => Ok(()),
@@ -36,7 +36,7 @@ impl BucketAccess {
     /// Checks that the caller may perform `action` on the new object, which does not exist yet.
     pub async fn authorize_on_new_object(&self, action: &'static str) -> Result<(), S3Error> {
         self.requirements.lock().new_object.actions.push(action);
-        self.check_new_object_or_refresh().await
+        self.authorize_new_object_with_refresh().await
     }
 
     /// Checks that the bucket has Object Lock, which the new object needs. The check is repeated if the bucket changes,
@@ -46,12 +46,12 @@ impl BucketAccess {
     /// `InvalidRequest`.
     pub async fn require_object_lock(&self) -> Result<(), S3Error> {
         self.requirements.lock().new_object.needs_object_lock = true;
-        self.check_new_object_or_refresh().await
+        self.authorize_new_object_with_refresh().await
     }
 
     /// Checks all requirements of the new object. The cache may be stale, so a failure is confirmed against the
     /// bucket's current settings.
-    async fn check_new_object_or_refresh(&self) -> Result<(), S3Error> {
+    async fn authorize_new_object_with_refresh(&self) -> Result<(), S3Error> {
         let check_new_object =
             || self.authorize_new_object(&self.loaded_bucket(), &self.requirements.lock().new_object);
         if check_new_object().is_err() {

@@ -40,7 +40,7 @@ impl BucketAccess {
     ///
     /// # Errors
     /// `AccessDenied`, or `InvalidTag` for a rule's invalid tags.
-    pub fn authorize_replication_rules(
+    pub fn authorize_reads_covered_by_rules(
         &self,
         loaded_bucket: &Bucket,
         configuration: &ReplicationConfig,
@@ -78,7 +78,7 @@ impl BucketAccess {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub fn authorize_new_destinations(
+    pub fn authorize_and_approve_destinations(
         &self,
         loaded_bucket: &Bucket,
         old: &ReplicationConfig,

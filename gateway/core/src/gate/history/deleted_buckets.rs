@@ -36,7 +36,7 @@ pub struct AuthorizedDeletedBucket {
 ///
 /// # Errors
 /// `InvalidRequest` below cluster level 5, or an error if a metadata group is unavailable.
-pub async fn list_deleted_buckets(
+pub async fn list_visible_deleted_buckets(
     gateway: &Gateway,
     request: &GatewayRequest,
     after: BucketId,
@@ -72,7 +72,7 @@ pub async fn authorize_undelete(
     let request_context = AuthorizationContext::for_history(request);
     let context = request_context.condition_values(gateway.settings());
     let own_buckets = gateway.own_buckets_setting();
-    let problem = if !evaluation::is_service_action_allowed(
+    let problem = if !evaluation::authorize_service_action(
         caller,
         own_buckets,
         "s3:CreateBucket",

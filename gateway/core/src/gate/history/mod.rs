@@ -110,7 +110,7 @@ pub async fn authorize_history_action(
 ///
 /// # Errors
 /// `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn authorize_key_purge(access: &BucketAccess, key: &str) -> Result<(), S3Error> {
+pub async fn check_key_deletion_not_denied(access: &BucketAccess, key: &str) -> Result<(), S3Error> {
     let bucket = access.refresh_bucket().await?;
     let context = access.request_context().condition_values(access.gateway().settings());
     let is_denied =
@@ -133,7 +133,7 @@ pub fn authorize_create_fork(source: &BucketAccess, name: &str) -> Result<Author
     let context = request_context.condition_values(source.gateway().settings());
     let own_buckets = source.gateway().own_buckets_setting();
     let may_create = |trail| {
-        evaluation::is_service_action_allowed(source.caller(), own_buckets, "s3:CreateBucket", name, || &context, trail)
+        evaluation::authorize_service_action(source.caller(), own_buckets, "s3:CreateBucket", name, || &context, trail)
     };
     // The audit line keeps `s3:ForkBucket` as its action, unless this is the reason for a denial.
     if may_create(None) || may_create(Some(request_context.trail())) {

@@ -107,8 +107,8 @@ impl<'a> KeyTransfer<'a> {
             Some(record) => {
                 self.authorize_read(key, record, later_tags)?;
                 self.authorize_write(key, record)?;
-                from.as_ref().map_or(Ok(()), |current| self.authorize_tag_change(key, current, record))?;
-                self.authorize_kms_key(record)?;
+                from.as_ref().map_or(Ok(()), |current| self.check_tag_change_not_denied(key, current, record))?;
+                self.check_kms_key_not_denied(record)?;
             }
             None => {
                 let caller = self.target.caller();
@@ -169,7 +169,12 @@ impl<'a> KeyTransfer<'a> {
     }
 
     /// Applies a Deny of tagging the current object, if the restore keeps its content and changes its tags.
-    fn authorize_tag_change(&self, key: &str, current: &VersionRecord, past: &VersionRecord) -> Result<(), S3Error> {
+    fn check_tag_change_not_denied(
+        &self,
+        key: &str,
+        current: &VersionRecord,
+        past: &VersionRecord,
+    ) -> Result<(), S3Error> {
         let tags = past.attributes.label(VersionLabel::Tags);
         if current.etag != past.etag || current.attributes.label(VersionLabel::Tags) == tags {
             return Ok(());
@@ -197,7 +202,7 @@ impl<'a> KeyTransfer<'a> {
                 })
             })
         };
-        let sets_acl = !self.is_fork() && self.check_restored_acl(record)?;
+        let sets_acl = !self.is_fork() && self.vet_acl_and_detect_other_grantees(record)?;
         let label_actions =
             guarded_labels(record).map(|guarded| guarded.write_action).chain(sets_acl.then_some("s3:PutObjectAcl"));
         let authorized = std::iter::once("s3:PutObject").chain(label_actions).try_for_each(|action| {
@@ -221,14 +226,14 @@ impl<'a> KeyTransfer<'a> {
 
     /// Checks a restored version's ACL against Block Public Access. Returns whether its owner or its ACL gives rights
     /// to someone other than the caller and the bucket's owner.
-    fn check_restored_acl(&self, record: &VersionRecord) -> Result<bool, S3Error> {
+    fn vet_acl_and_detect_other_grantees(&self, record: &VersionRecord) -> Result<bool, S3Error> {
         if !self.target_bucket.ownership.enables_acls() {
             return Ok(false);
         }
         let label = record.attributes.label(VersionLabel::Acl);
         let bucket_owner = self.target_bucket.entry.owner;
-        let acl = Acl::decode_or_owner_only(label, record.owner);
-        self.target_bucket.check_stored_acl(&acl).map_err(|_| {
+        let acl = Acl::decode_or_owner_only_if_absent(label, record.owner);
+        self.target_bucket.check_stored_acl_not_blocked(&acl).map_err(|_| {
             S3Error::with_message(
                 Code::AccessDenied,
                 "Access Denied: the version has a public ACL, which the bucket blocks.",
@@ -239,7 +244,7 @@ impl<'a> KeyTransfer<'a> {
             || label.is_some() && acl != CannedAcl::BucketOwnerFullControl.to_acl(record.owner, bucket_owner))
     }
 
-    fn authorize_kms_key(&self, record: &VersionRecord) -> Result<(), S3Error> {
+    fn check_kms_key_not_denied(&self, record: &VersionRecord) -> Result<(), S3Error> {
         let caller = self.source.caller();
         if caller.rights().is_empty() {
             return Ok(());
@@ -280,7 +285,7 @@ impl<'a> KeyTransfer<'a> {
             let total_growth = growths
                 .iter()
                 .fold(UsageAmount::default(), |sum, growth| sum.combine_with(*growth, u64::saturating_add));
-            let widen = |growth| Box::pin(self.target.widen_quota_share(&self.target_bucket, growth, attempt == 0));
+            let widen = |growth| Box::pin(self.target.try_widen_quota_share(&self.target_bucket, growth, attempt == 0));
             if !widen(total_growth).await? && !widen(first_growth).await? {
                 break;
             }
@@ -312,7 +317,7 @@ impl<'a> KeyTransfer<'a> {
         // If the group did not know the source, use a value that matches no epoch.
         let source_epoch = self.is_fork().then(|| (source, self.source_bucket.epoch.unwrap_or(u64::MAX)));
         let rejection = match commands::Copy::decode_applied(
-            self.target.send_within_quota(&self.target_bucket, source_epoch, command).await?,
+            self.target.send_retrying_for_quota_or_space(&self.target_bucket, source_epoch, command).await?,
         )? {
             Ok(results) if results.len() == keys.len() => return Ok(results),
             Ok(results) => return Err(log_unexpected_response(&results.len())),

@@ -366,7 +366,7 @@ impl AuthorizationContext {
     }
 
     /// Returns the context with `s3:LocationConstraint` no longer marked as unknown. The caller adds that key's value.
-    pub(super) fn with_location_known(self) -> Self {
+    pub(super) fn without_deferred_location(self) -> Self {
         Self { awaits_location: false, ..self }
     }
 

@@ -15,7 +15,7 @@ use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock;
 use cairn_gateway_protocol::operation::RequestedVersion;
-use cairn_gateway_protocol::params::parse_page_limit;
+use cairn_gateway_protocol::params::parse_capped_page_limit;
 use cairn_gateway_protocol::table::ConditionKeySet;
 use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::record::{ObjectAttributes, VersionLabel, VersionLock};
@@ -72,7 +72,7 @@ impl AuthorizationContext {
         owner: UserId,
         bucket: &Bucket,
     ) -> Result<Self, S3Error> {
-        let mut headers = encryption::original_request_headers(attributes);
+        let mut headers = encryption::rebuild_encryption_headers(attributes);
         if attributes.label(VersionLabel::StorageClass).is_some() {
             headers.insert("x-amz-storage-class", HeaderValue::from_static(storage_class::from_attributes(attributes)));
         }
@@ -80,7 +80,8 @@ impl AuthorizationContext {
             headers.insert("x-amz-website-redirect-location", redirect);
         }
         headers.extend(self.stored_acl_headers(attributes, owner, bucket));
-        let VersionLock { retention, legal_hold } = VersionLock::decode(attributes.label(VersionLabel::Lock));
+        let VersionLock { retention, legal_hold } =
+            VersionLock::decode_or_lock_forever(attributes.label(VersionLabel::Lock));
         Ok(Self {
             attribute_headers: headers.into(),
             tags: TagSet::decode(attributes.label(VersionLabel::Tags))?,
@@ -131,7 +132,7 @@ impl AuthorizationContext {
     /// to the same grants.
     fn stored_acl_headers(&self, attributes: &ObjectAttributes, owner: UserId, bucket: &Bucket) -> HeaderMap {
         let label = attributes.label(VersionLabel::Acl).filter(|_| bucket.ownership.enables_acls());
-        let acl = Acl::decode_or_owner_only(label, owner);
+        let acl = Acl::decode_or_owner_only_if_absent(label, owner);
         let requested_name = self.headers.get(CANNED_ACL_HEADER).and_then(|name| name.to_str().ok());
         let recognizable = RECOGNIZABLE_CANNED_ACLS.into_iter().filter(|_| label.is_some());
         let has_same_grants = |name: &&str| {
@@ -187,7 +188,8 @@ impl AuthorizationContext {
     fn push_listing_keys(&self, context: &mut ConditionContext<'static>) {
         for (parameter, key) in PARAMETER_KEYS {
             let Some(value) = self.query.get(parameter) else { continue };
-            let page_len = (*parameter == "max-keys").then(|| parse_page_limit(&self.query, "max-keys").ok()).flatten();
+            let page_len =
+                (*parameter == "max-keys").then(|| parse_capped_page_limit(&self.query, "max-keys").ok()).flatten();
             context.push(*key, page_len.map_or_else(|| value.to_owned(), |len| len.to_string()));
         }
     }

@@ -115,7 +115,7 @@ impl AccessLogBuffer {
         let full_batch = if batch.lines.len() >= flush_len { batches.remove(&batch_key) } else { None };
         drop(batches);
         for batch in outdated_batch.into_iter().chain(full_batch) {
-            Self::spawn_unless_exiting(deliver_batch(gateway.clone(), batch_key.day, batch));
+            Self::spawn_unless_exiting(deliver_or_drop_batch(gateway.clone(), batch_key.day, batch));
         }
     }
 
@@ -129,7 +129,7 @@ impl AccessLogBuffer {
     /// Delivers all buffered lines, waiting at most `flush_timeout`.
     pub async fn flush(&self, gateway: &Gateway, flush_timeout: Duration) {
         let batches: Vec<_> = self.batches.lock().drain().collect();
-        let deliveries = batches.into_iter().map(|(key, batch)| deliver_batch(gateway.clone(), key.day, batch));
+        let deliveries = batches.into_iter().map(|(key, batch)| deliver_or_drop_batch(gateway.clone(), key.day, batch));
         let flush = timeout(flush_timeout, async {
             futures::future::join_all(deliveries).await;
             while !self.budget.lock().is_unused() {
@@ -150,11 +150,11 @@ async fn deliver_after_interval(gateway: Gateway, batch_key: AccessLogBatchKey, 
         if batches.get(&batch_key).is_some_and(|batch| batch.id == id) { batches.remove(&batch_key) } else { None }
     };
     if let Some(batch) = batch {
-        deliver_batch(gateway, batch_key.day, batch).await;
+        deliver_or_drop_batch(gateway, batch_key.day, batch).await;
     }
 }
 
-async fn deliver_batch(gateway: Gateway, day: Option<u64>, batch: AccessLogBatch) {
+async fn deliver_or_drop_batch(gateway: Gateway, day: Option<u64>, batch: AccessLogBatch) {
     let AccessLogBatch { logging, bucket, lines, put_object, .. } = batch;
     let unique_suffix = format!("{:016X}", rand::rng().random::<u64>());
     let key = logging.log_object_key(&bucket.entry, day, now_ms(), &unique_suffix);

@@ -65,7 +65,7 @@ impl CopiedAnnotations {
         target: &BucketAccess,
         encryption: Option<&ObjectEncryption>,
     ) -> Result<Option<Self>, S3Error> {
-        let source_encryption = AnnotationEncryption::for_stored_object(source, object).await?;
+        let source_encryption = AnnotationEncryption::unseal_for_stored_object(source, object).await?;
         let encryption = AnnotationEncryption::for_new_object(encryption)?.for_new_annotation(target).await?;
         let mut copied =
             Self { annotations: Vec::new(), encryption, age_timer: AgeTimer::start(), protections: Vec::new() };

@@ -15,7 +15,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     for _ in 0..MAX_ATTEMPTS {
         let object = change.load_object_checking_etag().await?;
         match access
-            .submit_under_settings(&access.loaded_bucket(), |bucket| change.to_command(bucket, &object, None))
+            .submit_unless_settings_changed(&access.loaded_bucket(), |bucket| change.to_command(bucket, &object, None))
             .await?
         {
             Ok(object) => {

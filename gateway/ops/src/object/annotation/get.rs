@@ -17,7 +17,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let name = parse_annotation_name(&request)?;
     let AnnotationPage { group, object, mut entries, .. } = AnnotationPage::read(&access, name, "", 1, true).await?;
     let (_, annotation) = entries.pop().filter(|(first, _)| first == name).ok_or(Code::NoSuchAnnotation)?;
-    let encryption = AnnotationEncryption::for_stored_object(&access, &object).await?;
+    let encryption = AnnotationEncryption::unseal_for_stored_object(&access, &object).await?;
     let DecryptedObject { record, bytes, key: data_key, .. } =
         encryption.decrypt_annotation(&access, annotation).await?;
     let mut response = Response::new(

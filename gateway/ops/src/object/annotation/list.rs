@@ -4,7 +4,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::Code;
-use cairn_gateway_protocol::params::parse_page_limit;
+use cairn_gateway_protocol::params::parse_capped_page_limit;
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::query::{ListFrom, LocatedObject};
 use cairn_storage_api::meta::record::MAX_ANNOTATION_NAME_LEN;
@@ -23,7 +23,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         Some(ListFrom::AfterKey(name) | ListFrom::AfterPrefix(name)) => name,
         Some(ListFrom::Start) | None => String::new(),
     };
-    let limit = parse_page_limit(&request.query, "max-annotation-results")?;
+    let limit = parse_capped_page_limit(&request.query, "max-annotation-results")?;
     let page = AnnotationPage::read(&access, prefix.unwrap_or_default(), &after, limit, false).await?;
 
     let mut document = XmlDocument::new("ListObjectAnnotationsOutput");

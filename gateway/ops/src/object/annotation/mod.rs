@@ -73,7 +73,7 @@ impl AnnotationPage {
             (entry, Ok((object, queries::ListingPage { entries, more }))) => {
                 Ok(Self { group: entry.group, object: *object, entries, is_truncated: more })
             }
-            (_, Err(marker)) => Err(version::missing_version_error(access, marker).await),
+            (_, Err(marker)) => Err(version::missing_version_or_denied_error(access, marker).await),
         }
     }
 }
@@ -180,5 +180,11 @@ fn is_printable(name: &str) -> bool {
 }
 
 fn insert_object_version_id(headers: &mut HeaderMap, access: &BucketAccess, object: &VersionRecord) {
-    version::insert_version_header(headers, OBJECT_VERSION_ID, &access.loaded_bucket(), object.version, object.null);
+    version::insert_version_header_if_versioned(
+        headers,
+        OBJECT_VERSION_ID,
+        &access.loaded_bucket(),
+        object.version,
+        object.null,
+    );
 }

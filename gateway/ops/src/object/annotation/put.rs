@@ -33,7 +33,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         let object = change.load_object_checking_etag().await?;
         sse::authorize_kms_write(&access, &object.attributes)?;
         let encryption =
-            AnnotationEncryption::for_stored_object(&access, &object).await?.for_new_annotation(&access).await?;
+            AnnotationEncryption::unseal_for_stored_object(&access, &object).await?.for_new_annotation(&access).await?;
         let bytes = stream::once(future::ok(text.clone())).boxed();
         let len = text.len() as u64;
         let age_timer = AgeTimer::start();

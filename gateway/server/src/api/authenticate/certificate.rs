@@ -60,9 +60,9 @@ pub(in crate::api) async fn authenticate_certificate(
     };
     let users = gateway.users();
     let name = certificate.name.as_deref().ok_or_else(no_such_user)?;
-    let lookup = match users.find_by_name(name).await? {
+    let lookup = match users.find_user_and_disabled_flag(name).await? {
         // The user may have just been created through another gateway.
-        None if users.refresh().await => users.find_by_name(name).await?,
+        None if users.refresh().await => users.find_user_and_disabled_flag(name).await?,
         None => return Err(Code::ServiceUnavailable.into()),
         lookup => lookup,
     };

@@ -81,10 +81,10 @@ pub(super) async fn authenticate(
         bucket_of_host: if target.virtual_host { &target.bucket } else { "" },
     };
     let received_ms = now_ms();
-    let claim = match auth::parse_authentication(&parts, rules, received_ms)? {
+    let claim = match auth::parse_and_precheck_auth(&parts, rules, received_ms)? {
         ParsedAuth::Signed(claim) => claim,
         ParsedAuth::Anonymous(payload) => {
-            reject_duplicate_headers(&head.headers)?;
+            reject_duplicate_amz_headers(&head.headers)?;
             return Ok(Authentication {
                 caller: CallerIdentity::anonymous(),
                 access_key: String::new(),
@@ -107,15 +107,16 @@ pub(super) async fn authenticate(
         lookup => lookup?,
     };
     let secret = cached_key.unseal_secret_key(&gateway.settings().keyring, access_key)?;
-    let payload =
-        claim.verify_cached(secret, &cached_key.signing_key).or_else(|error| {
-            proxy::verify_undoing_proxy_changes(error, head, gateway.settings(), |headers| {
-                match auth::parse_authentication(&RequestHead { headers, ..parts }, rules, received_ms).ok()? {
-                    ParsedAuth::Signed(restored) => restored.verify_cached(secret, &cached_key.signing_key).ok(),
-                    ParsedAuth::Anonymous(_) => None,
+    let payload = claim.verify_with_signing_key_cache(secret, &cached_key.signing_key).or_else(|error| {
+        proxy::verify_undoing_proxy_changes(error, head, gateway.settings(), |headers| {
+            match auth::parse_and_precheck_auth(&RequestHead { headers, ..parts }, rules, received_ms).ok()? {
+                ParsedAuth::Signed(restored) => {
+                    restored.verify_with_signing_key_cache(secret, &cached_key.signing_key).ok()
                 }
-            })
-        })?;
+                ParsedAuth::Anonymous(_) => None,
+            }
+        })
+    })?;
     trail.record_caller(&cached_key.caller);
     for (name, value) in claim.presigned_headers() {
         match head.headers.get(name) {
@@ -134,7 +135,7 @@ pub(super) async fn authenticate(
     {
         head.headers.entry(header::CONTENT_TYPE).or_insert(content_type);
     }
-    reject_duplicate_headers(&head.headers)?;
+    reject_duplicate_amz_headers(&head.headers)?;
     let signature = SignatureFacts {
         kind: if claim.signature_location() == SignatureLocation::Query { "REST-QUERY-STRING" } else { "REST-HEADER" },
         version: if claim.is_version2() { "AWS" } else { "AWS4-HMAC-SHA256" },
@@ -229,7 +230,7 @@ const LIST_VALUED_HEADERS: &[&str] = &["x-amz-object-attributes", "x-amz-optiona
 
 /// Rejects repeated single-valued `x-amz-*` headers, because a signature cannot distinguish two headers from one that
 /// contains a comma.
-fn reject_duplicate_headers(headers: &HeaderMap) -> Result<(), S3Error> {
+fn reject_duplicate_amz_headers(headers: &HeaderMap) -> Result<(), S3Error> {
     if headers.len() == headers.keys_len() {
         return Ok(());
     }

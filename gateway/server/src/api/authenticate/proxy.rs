@@ -40,7 +40,7 @@ pub(super) fn verify_undoing_proxy_changes(
     let peer = head.extensions.get::<RemotePeer>();
     let trusted = &settings.trusted_proxies;
     let is_secure = peer.is_some_and(|peer| ClientOrigin::resolve(*peer, &head.headers, trusted).secure);
-    let mut candidates = candidate_headers(&head.headers, &signed_headers, is_secure);
+    let mut candidates = headers_with_proxy_edits_undone(&head.headers, &signed_headers, is_secure);
     if let Some(payload) = candidates.iter().find_map(&verify) {
         return Ok(payload);
     }
@@ -65,7 +65,7 @@ pub(super) fn verify_undoing_proxy_changes(
 }
 
 /// Returns the headers with either change undone, and with both.
-fn candidate_headers(received: &HeaderMap, signed_headers: &[&str], is_secure: bool) -> Vec<HeaderMap> {
+fn headers_with_proxy_edits_undone(received: &HeaderMap, signed_headers: &[&str], is_secure: bool) -> Vec<HeaderMap> {
     let expect =
         is_expect_removed(received, signed_headers).then(|| (EXPECT, HeaderValue::from_static("100-continue")));
     let bare_host =

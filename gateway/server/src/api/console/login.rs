@@ -34,7 +34,7 @@ pub(super) fn charge_login_attempt(server: &ServerState, head: &request::Parts) 
 }
 
 /// Counts a login attempt and reads its form.
-pub(super) async fn read_login_form(
+pub(super) async fn charge_attempt_and_read_form(
     server: &ServerState,
     head: &request::Parts,
     body: Body,
@@ -50,7 +50,7 @@ pub(super) fn url_after_login(form: &RequestParams) -> &str {
 }
 
 /// Adds the cookies of a new login to `response` and records the login in the server log and the audit trail.
-pub(super) async fn complete_login(
+pub(super) async fn record_login_and_set_cookies(
     exchange: &Exchange,
     mut response: Response<Body>,
     login: &ConsoleLogin,
@@ -78,11 +78,13 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
     let head = &head;
     let trail = exchange.trail();
     exchange.set_operation_name("ConsoleLogin");
-    let form = read_login_form(server, head, body).await?;
+    let form = charge_attempt_and_read_form(server, head, body).await?;
     let field = |name: &str| form.get(name).unwrap_or_default().trim();
     let next = url_after_login(&form);
     match ConsoleLogin::log_in_with_key(gateway, field("access_key"), field("secret_key")).await {
-        Ok(login) => complete_login(&exchange, redirect_to(next)?, &login, browser_uses_tls(server, head)).await,
+        Ok(login) => {
+            record_login_and_set_cookies(&exchange, redirect_to(next)?, &login, browser_uses_tls(server, head)).await
+        }
         Err(error) => {
             if let Ok(signer) = SignerCredentials::new(field("access_key"), None) {
                 record_rejected_credentials(&signer, gateway, &trail);

@@ -1,7 +1,7 @@
 //! The web console under `/_cairn/console`: its login and its layers. The pages are in `cairn-gateway-console`.
 //!
 //! User content is never rendered as markup. Objects served from the same host are sandboxed so that they do not share
-//! the console's origin ([`add_sandbox_policy`]).
+//! the console's origin ([`add_sandbox_policy_unless_pdf`]).
 
 mod cookies;
 mod login;
@@ -41,7 +41,7 @@ static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
         .route(NON_READ_METHODS, "logout", session::log_out)
         .route(NON_READ_METHODS, "oidc", oidc::begin_oidc_login)
         .route(READ_METHODS, "oidc", oidc::finish_oidc_login)
-        .layer(from_fn(session::require_same_origin))
+        .layer(from_fn(session::require_same_origin_for_writes))
         .route(READ_METHODS, "assets/{*name}", async |PathParams([name]), headers: HeaderMap| {
             console::serve_asset(&name, &headers)
         })
@@ -82,7 +82,7 @@ pub(super) fn handle(incoming: IncomingRequest) -> BoxFuture<'static, HandlerRes
 }
 
 /// Handles a request to the console's own port that is not for the console.
-pub(super) fn refuse_other_apis(IncomingRequest { exchange, head, .. }: &IncomingRequest) -> HandlerResult {
+pub(super) fn redirect_to_console_or_refuse(IncomingRequest { exchange, head, .. }: &IncomingRequest) -> HandlerResult {
     exchange.set_operation_name("Console");
     if head.uri.path() == "/" && !head.headers.contains_key(AUTHORIZATION) {
         return login::redirect_to(login::CONSOLE_ROOT);
@@ -112,7 +112,7 @@ async fn run_localized_with_error_page(exchange: Exchange, request: Request, nex
 /// Sandboxes an object that a browser may render as a page. Otherwise a script in any user's object could act as the
 /// logged-in console user who views it. PDFs are exempt, because PDF viewers give them no origin and fail inside a
 /// sandbox.
-pub(super) fn add_sandbox_policy(response: &mut Response<Body>) {
+pub(super) fn add_sandbox_policy_unless_pdf(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     let is_pdf = headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().eq_ignore_ascii_case(b"application/pdf"));
     if !is_pdf {
@@ -125,7 +125,7 @@ fn objects_other_than_pdfs_are_sandboxed() {
     let policy = |kind: &'static str| {
         let mut response = Response::new(Body::empty());
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-        add_sandbox_policy(&mut response);
+        add_sandbox_policy_unless_pdf(&mut response);
         response.headers().get(CONTENT_SECURITY_POLICY).map(|policy| policy.to_str().unwrap().to_owned())
     };
     for kind in ["text/html", "image/svg+xml", "text/xml", "application/pdf, text/html", "application/pdf;a", ""] {

@@ -21,7 +21,9 @@ use http::header::ORIGIN;
 use http::request;
 
 use super::cookies::{OIDC_ATTEMPT_COOKIE, browser_uses_tls};
-use super::login::{CONSOLE_ROOT, charge_login_attempt, complete_login, read_login_form, url_after_login};
+use super::login::{
+    CONSOLE_ROOT, charge_attempt_and_read_form, charge_login_attempt, record_login_and_set_cookies, url_after_login,
+};
 use crate::api::incoming::IncomingRequest;
 use crate::exchange::Exchange;
 
@@ -32,7 +34,7 @@ const MAX_RETURN_URL_LEN: usize = 2_000;
 pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, body: Body) -> HandlerResult {
     let server = &exchange.server;
     let head = &head;
-    let form = read_login_form(server, head, body).await?;
+    let form = charge_attempt_and_read_form(server, head, body).await?;
     let next = Some(url_after_login(&form)).filter(|next| next.len() <= MAX_RETURN_URL_LEN).unwrap_or(CONSOLE_ROOT);
     let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let result = OidcLoginAttempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
@@ -73,7 +75,7 @@ pub(super) async fn finish_oidc_login(
     let login = attempt.exchange_code_for_login(gateway, code).await.map_err(explain_login_error)?;
     let is_secure = attempt.redirect_uri.starts_with("https:");
     let response = OIDC_ATTEMPT_COOKIE.append_to_response(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
-    complete_login(&exchange, response, &login, is_secure).await.map_err(explain_login_error)
+    record_login_and_set_cookies(&exchange, response, &login, is_secure).await.map_err(explain_login_error)
 }
 
 fn explain_login_error(error: S3Error) -> S3Error {

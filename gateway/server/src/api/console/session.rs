@@ -29,10 +29,13 @@ fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-pub(super) async fn require_same_origin(exchange: Exchange, request: Request, next: Next) -> HandlerResult {
+pub(super) async fn require_same_origin_for_writes(exchange: Exchange, request: Request, next: Next) -> HandlerResult {
     let (head, body) = request.into_parts();
     if !is_read(&head.method) {
-        check_origin(&head.headers, exchange.server.client_origin(&head).is_some_and(|origin| origin.secure))?;
+        check_origin_matches_host(
+            &head.headers,
+            exchange.server.client_origin(&head).is_some_and(|origin| origin.secure),
+        )?;
     }
     Ok(next.run(Request::from_parts(head, body)).await)
 }
@@ -63,7 +66,9 @@ async fn authenticate_browser(
 ) -> Result<Option<ConsoleRequest>, S3Error> {
     let server = &exchange.server;
     let trail = exchange.trail();
-    let Some(ValidLogin { login, caller, access_key }) = find_valid_login(server, head, &trail).await? else {
+    let Some(ValidLogin { login, caller, access_key }) =
+        resolve_login_or_record_rejection(server, head, &trail).await?
+    else {
         return Ok(None);
     };
     trail.record_access_key(&access_key);
@@ -81,7 +86,7 @@ async fn authenticate_browser(
         target.query.clone(),
     );
     if !is_read(&head.method) {
-        check_csrf_token(&mut request, head, body).await?;
+        read_form_and_check_csrf_token(&mut request, head, body).await?;
     }
     Ok(Some(request))
 }
@@ -107,7 +112,7 @@ struct ValidLogin {
 }
 
 /// Returns the request's valid login, if any. Without one, records a login whose access key is disabled or has expired.
-async fn find_valid_login(
+async fn resolve_login_or_record_rejection(
     server: &ServerState,
     head: &request::Parts,
     trail: &AuditTrail,
@@ -157,14 +162,18 @@ fn s3_origin(server: &ServerState, head: &request::Parts) -> String {
 ///
 /// # Errors
 /// `AccessDenied` if the token is missing or belongs to another login.
-async fn check_csrf_token(request: &mut ConsoleRequest, head: &request::Parts, body: &mut Body) -> Result<(), S3Error> {
+async fn read_form_and_check_csrf_token(
+    request: &mut ConsoleRequest,
+    head: &request::Parts,
+    body: &mut Body,
+) -> Result<(), S3Error> {
     let in_header = head.headers.get("x-csrf-token").map(HeaderValue::as_bytes);
     if in_header.is_none() && head.method == Method::POST {
         let body = std::mem::take(body);
         request.form =
             console::read_form(&request.gateway, &request.caller, &head.headers, body, console::MAX_FORM_LEN).await?;
     }
-    if request.login.has_csrf_token(in_header.unwrap_or(request.form_field_or_empty("csrf").as_bytes())) {
+    if request.login.matches_csrf_token(in_header.unwrap_or(request.form_field_or_empty("csrf").as_bytes())) {
         return Ok(());
     }
     Err(S3Error::with_message(Code::AccessDenied, t("This page belongs to another login. Reload it and try again.")))
@@ -174,7 +183,7 @@ async fn check_csrf_token(request: &mut ConsoleRequest, head: &request::Parts, b
 ///
 /// # Errors
 /// `AccessDenied` if it does not.
-fn check_origin<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error> {
+fn check_origin_matches_host<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error> {
     let text = |value: Option<&'h HeaderValue>| value.and_then(|value| value.to_str().ok()).unwrap_or_default();
     let origin = text(headers.get(ORIGIN));
     let host = text(headers.get(HOST));
@@ -197,7 +206,8 @@ fn a_plaintext_origin_is_rejected_over_tls() {
         let mut headers = HeaderMap::new();
         headers.insert(HOST, HeaderValue::from_static("localhost:9000"));
         headers.insert(ORIGIN, HeaderValue::from_static(origin));
-        let accepted = (check_origin(&headers, true).is_ok(), check_origin(&headers, false).is_ok());
+        let accepted =
+            (check_origin_matches_host(&headers, true).is_ok(), check_origin_matches_host(&headers, false).is_ok());
         assert_eq!(accepted, (over_tls, plaintext), "{origin}");
     }
 }

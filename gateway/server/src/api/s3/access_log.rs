@@ -10,7 +10,7 @@ use crate::api::incoming::IncomingRequest;
 use crate::exchange::ExchangeFacts;
 
 /// Called before authentication, so that the log has refused requests too.
-pub(super) fn begin_bucket_entry(incoming: &IncomingRequest, route: &'static OperationSpec) {
+pub(super) fn begin_entry_if_bucket_logs(incoming: &IncomingRequest, route: &'static OperationSpec) {
     if let Some(log_target) = AccessLogTarget::for_bucket(&incoming.exchange.server.gateway, &incoming.target.bucket) {
         get_or_create_entry(incoming, route, &mut incoming.exchange.lock_facts()).log = Some(log_target);
     }
@@ -60,7 +60,7 @@ fn get_or_create_entry<'f>(
         let outcome = LoggedOutcome { id, host_id, at_ms: now_ms(), ..LoggedOutcome::default() };
         Box::new(AccessLogEntry::new(
             exchange.server.gateway.clone(),
-            facts.trail.collect_access_log_notes(),
+            facts.trail.enable_access_log_notes(),
             request,
             outcome,
         ))

@@ -50,7 +50,12 @@ fn is_about_acl_header(error: &S3Error) -> bool {
 }
 
 /// Names `minio-defaults` in the refusal of an ACL, and in the log. Returns other errors unchanged.
-pub(crate) fn add_acl_advice(gateway: &Gateway, mut error: S3Error, operation: &str, bucket: &str) -> S3Error {
+pub(crate) fn advise_and_warn_if_acl_refused(
+    gateway: &Gateway,
+    mut error: S3Error,
+    operation: &str,
+    bucket: &str,
+) -> S3Error {
     let is_acl_refusal = match error.code {
         Code::AccessControlListNotSupported => true,
         Code::InvalidBucketAclWithObjectOwnership => operation == Operation::CreateBucket.as_str(),
@@ -67,7 +72,7 @@ pub(crate) fn add_acl_advice(gateway: &Gateway, mut error: S3Error, operation: &
 
 /// Names `--domain` if the bucket of a virtual-hosted-style request is missing, because `host` may be meant as an
 /// endpoint, like `minio.localhost`. Returns other errors unchanged, including that for a copy's source.
-pub(crate) fn add_domain_advice(mut error: S3Error, host: &str) -> S3Error {
+pub(crate) fn add_domain_advice_if_no_bucket(mut error: S3Error, host: &str) -> S3Error {
     let is_from_host = |(name, bucket): &(&str, String)| {
         *name == "BucketName" && host.to_ascii_lowercase().starts_with(&format!("{bucket}."))
     };

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue};
 ///
 /// # Errors
 /// `InvalidRequest` for any other range, and for one that contradicts the body's length.
-pub(super) fn check_upload_range(
+pub(super) fn reject_partial_upload_range(
     operation: Operation,
     range: &HeaderValue,
     headers: &HeaderMap,
@@ -64,7 +64,7 @@ mod tests {
 
     fn accepts(operation: Operation, range: &'static str, others: &[(&'static str, u64)]) -> bool {
         let headers = others.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from(*value))).collect();
-        check_upload_range(operation, &HeaderValue::from_static(range), &headers).is_ok()
+        reject_partial_upload_range(operation, &HeaderValue::from_static(range), &headers).is_ok()
     }
 
     #[test]

@@ -29,7 +29,11 @@ pub(super) fn tagging_arn<'a>(target: &'a RequestTarget, headers: &HeaderMap) ->
 ///
 /// # Errors
 /// `AccessDenied` for another account, `InvalidURI` if the ARN does not name a bucket.
-pub(super) fn rewrite_target(arn: &str, target: &RequestTarget, headers: &HeaderMap) -> Result<RequestTarget, S3Error> {
+pub(super) fn bucket_tags_target_from_arn(
+    arn: &str,
+    target: &RequestTarget,
+    headers: &HeaderMap,
+) -> Result<RequestTarget, S3Error> {
     if headers.get(ACCOUNT_ID_HEADER).is_none_or(|account| account != ACCOUNT_ID) {
         return Err(Code::AccessDenied.into());
     }

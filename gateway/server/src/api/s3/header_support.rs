@@ -111,7 +111,7 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
             });
         }
         if name == "content-range" {
-            content_range::check_upload_range(spec.operation, value, headers)?;
+            content_range::reject_partial_upload_range(spec.operation, value, headers)?;
         }
         if !name.starts_with("x-amz-") {
             continue;
@@ -123,7 +123,7 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
                 return Err(not_implemented(name));
             }
             lineage::SNOWBALL_HEADER
-                if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(spec, headers) =>
+                if value.as_bytes().eq_ignore_ascii_case(b"true") && is_ordinary_put_object(spec, headers) =>
             {
                 return Err(S3Error::with_message(Code::NotImplemented, SNOWBALL_REFUSAL).with_detail("Header", name));
             }
@@ -191,7 +191,7 @@ fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
 }
 
 /// Returns whether a request is a PutObject other than a replica, import or restore, which repeat stored metadata.
-fn is_new_upload(spec: &OperationSpec, headers: &HeaderMap) -> bool {
+fn is_ordinary_put_object(spec: &OperationSpec, headers: &HeaderMap) -> bool {
     spec.operation == Operation::PutObject
         && !headers.contains_key(replica::REPLICA_OF_HEADER)
         && !headers.contains_key(lineage::IMPORT_MODIFIED_HEADER)

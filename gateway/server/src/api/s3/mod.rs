@@ -33,7 +33,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let gateway = &exchange.server.gateway;
     if let Some(arn) = control::tagging_arn(&incoming.target, &incoming.head.headers) {
         exchange.lock_facts().error_format = ErrorFormat::Control;
-        incoming.target = control::rewrite_target(arn, &incoming.target, &incoming.head.headers)?;
+        incoming.target = control::bucket_tags_target_from_arn(arn, &incoming.target, &incoming.head.headers)?;
         exchange.trail().record_target(&incoming.head.method, &incoming.target);
     }
     let head = &incoming.head;
@@ -53,7 +53,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     if let Some(route) = route {
         exchange.set_operation_name(route.operation.as_str());
         exchange.lock_facts().kind = Some(if head.method.is_safe() { ReadOrWrite::Read } else { ReadOrWrite::Write });
-        access_log::begin_bucket_entry(&incoming, route);
+        access_log::begin_entry_if_bucket_logs(&incoming, route);
         if post::is_form_upload(route, head, target) {
             return Box::pin(post::handle(route, incoming)).await;
         }
@@ -109,10 +109,10 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
         response.extensions_mut().insert(EndlessResponse);
     }
     if is_download && !is_cross_origin {
-        cors::vary_by_origin(gateway, response.headers_mut());
+        cors::add_vary_origin_if_default_cors(gateway, response.headers_mut());
     }
     if needs_sandbox {
-        console::add_sandbox_policy(&mut response);
+        console::add_sandbox_policy_unless_pdf(&mut response);
     }
     Ok(response)
 }

@@ -49,7 +49,7 @@ pub(super) async fn handle(
     let length = head.headers.get(header::CONTENT_LENGTH).ok_or(Code::MissingContentLength)?;
     let length: u64 = length.to_str().ok().and_then(|text| text.trim().parse().ok()).ok_or(Code::BadRequest)?;
     for range in head.headers.get_all(header::CONTENT_RANGE) {
-        super::content_range::check_upload_range(route.operation, range, &head.headers)?;
+        super::content_range::reject_partial_upload_range(route.operation, range, &head.headers)?;
     }
     let delimiter = parse_delimiter(&head.headers)?;
     let bytes_read = timeout(gateway.settings().bounds.body_timeout, read_fields(&mut body, &delimiter));
@@ -65,7 +65,7 @@ pub(super) async fn handle(
     // The file is followed by a delimiter and at least two hyphens.
     let rest = length.saturating_add(file_start.rest.len() as u64).checked_sub(bytes_read + delimiter.len() as u64 + 2);
     let max_len = rest.ok_or(Code::IncompleteBody)?.min(*lengths.end());
-    let headers = fields.to_headers(&head.headers, max_len)?;
+    let headers = fields.to_put_object_headers(&head.headers, max_len)?;
     header_support::check_headers_supported(route, &headers)?;
     exchange.lock_facts().bucket.clone_from(&target.bucket);
     trail.record_target(&head.method, &RequestTarget { key: key.clone(), ..target.clone() });

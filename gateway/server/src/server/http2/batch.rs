@@ -35,7 +35,7 @@ impl BatchedStream {
     }
 
     /// Runs `future`, the future that uses this connection, and flushes the connection whenever `future` is pending.
-    pub(super) async fn run_and_flush<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
+    pub(super) async fn run_flushing_when_pending<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
         let mut future = pin!(future);
         poll_fn(|cx| {
             // Flush before polling too: reading may use up the task's whole cooperative budget.

@@ -80,7 +80,7 @@ where
     // the headers and body together before the connection is polled again, so that the error body is not lost.
     let frame_lock = receiver.is_open().then_some(frame_lock);
     match receiver
-        .receive_during(start_under_lock(frame_lock, send_response(response, is_head, &mut responder, pace)))
+        .receive_during(run_with_first_poll_locked(frame_lock, send_response(response, is_head, &mut responder, pace)))
         .await
     {
         Ok(sent) => {
@@ -96,7 +96,7 @@ where
 }
 
 /// Runs `work`, holding `lock`, if given, until `work` first yields.
-async fn start_under_lock<T>(lock: Option<&Mutex<()>>, work: impl Future<Output = T>) -> T {
+async fn run_with_first_poll_locked<T>(lock: Option<&Mutex<()>>, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     let output = lock.and_then(|lock| {
         let _held = lock.lock();
@@ -171,14 +171,14 @@ async fn send_response<B: Body<Data = Bytes> + Unpin>(
         is_ended = is_last && bytes.len() <= MAX_FINAL_FRAME_LEN;
         let bytes = if is_ended { Bytes::copy_from_slice(&bytes) } else { bytes };
         sent += bytes.len() as u64;
-        send_data(&mut stream, bytes, is_ended, &mut pace).await?;
+        send_data_and_await_flush(&mut stream, bytes, is_ended, &mut pace).await?;
     }
     Ok(sent)
 }
 
 /// Sends one piece of a response body, and waits until h2 has dropped the piece. Fails with `CANCEL` if the client
 /// reads too slowly.
-async fn send_data(
+async fn send_data_and_await_flush(
     stream: &mut SendStream<TrackedBytes>,
     bytes: Bytes,
     ends_stream: bool,

@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use self::batch::BatchedStream;
 use self::exchange::{StreamOutcome, TrackedBytes, serve_stream};
 use self::upload::Http2RequestBody;
-use super::slots::{ConnectionSlot, ConnectionSlots, MIN_IDLE_TIME, wait_for_eviction};
+use super::slots::{ConnectionSlot, ConnectionSlots, MIN_IDLE_TIME, offer_slot_until_evicted};
 use super::stream::{CLOSE_TIMEOUT, LINGER_STALL_TIMEOUT, SHUTDOWN_LINGER_TIMEOUT};
 use super::{BUFFER_BYTES, ServiceLevel};
 use crate::options::ServerLimits;
@@ -79,7 +79,7 @@ impl Http2Connection<'_> {
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
         let batch = BatchedStream::new(stream);
-        match batch.run_and_flush(self.accept_streams(&batch, handler)).await {
+        match batch.run_flushing_when_pending(self.accept_and_serve_streams(&batch, handler)).await {
             Ok(Ok(Some(activity))) => self.drain_before_close(&batch, activity).await,
             Ok(Ok(None)) => {}
             Ok(Err(error)) => tracing::debug!(%error, peer = %self.address, "a connection ended with an error"),
@@ -107,7 +107,7 @@ impl Http2Connection<'_> {
 
     /// Accepts and serves streams. Returns `None` if the socket must close at once: no client preface arrived, or the
     /// connection was evicted.
-    async fn accept_streams<A, F, B>(
+    async fn accept_and_serve_streams<A, F, B>(
         &self,
         batch: &BatchedStream,
         handler: A,
@@ -164,7 +164,7 @@ impl Http2Connection<'_> {
                     None => connection.graceful_shutdown(),
                     Some(_) => break Reason::NO_ERROR,
                 },
-                () = sleep_until(evictable_at).then(|()| wait_for_eviction(self.slot, idle_since)), if streams.is_empty() => {
+                () = sleep_until(evictable_at).then(|()| offer_slot_until_evicted(self.slot, idle_since)), if streams.is_empty() => {
                     // GOAWAY tells the client that a request on its way was not processed, and can be repeated.
                     connection.abrupt_shutdown(Reason::NO_ERROR);
                     let _ = poll_fn(|cx| connection.poll_closed(cx)).now_or_never();

@@ -83,7 +83,7 @@ impl RetryingClient {
     }
 
     /// Like [`Self::for_endpoint`], for root's keys, which have no session token.
-    pub(crate) fn connect_as_root(endpoint: &AdminEndpoint) -> Result<Self> {
+    pub(crate) fn for_root_without_session_token(endpoint: &AdminEndpoint) -> Result<Self> {
         let client = Self::for_endpoint(endpoint)?;
         Ok(Self { store: client.store.with_session_token(None), ..client })
     }
@@ -161,8 +161,13 @@ impl RetryingClient {
             headers,
             body,
         };
-        let response_body =
-            async { read_body_up_to(self.store.send_raw(&request, self.timeout, true).await?, MAX_RESPONSE_LEN).await };
+        let response_body = async {
+            read_body_up_to(
+                self.store.send_raw_correcting_signature(&request, self.timeout, true).await?,
+                MAX_RESPONSE_LEN,
+            )
+            .await
+        };
         response_body.await.map(Bytes::from).map_err(|error| match error_status(&error) {
             Some(_) => error,
             None => endpoint::explain_request_error(error, &self.store.endpoint(), self.timeout),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_gateway_admin_types::identities::{SecretProof, UserDetails, VerifyKeyResponse};
 use cairn_gateway_admin_types::{call, routes};
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
-use cairn_gateway_protocol::bucket_settings::{differs_from_default, setting_names};
+use cairn_gateway_protocol::bucket_settings::{differs_from_default, setting_name_and_subresource};
 use cairn_gateway_protocol::lock::read_lock_configuration;
 use cairn_gateway_protocol::xml::{
     parse_cors_xml, parse_lifecycle_xml, parse_versioning_xml, read_public_access_block,
@@ -25,7 +25,10 @@ use super::model::{
 use super::section::dotted_key;
 
 /// Reads only the state that the plan for `declared` depends on, so that the caller needs no other permissions.
-pub(super) async fn read_for_declared(client: &RetryingClient, declared: &DeclaredState) -> Result<CurrentState> {
+pub(super) async fn fetch_state_for_declaration(
+    client: &RetryingClient,
+    declared: &DeclaredState,
+) -> Result<CurrentState> {
     let mut current = CurrentState::default();
     for (name, key) in &declared.keys {
         let state =
@@ -41,7 +44,7 @@ pub(super) async fn read_for_declared(client: &RetryingClient, declared: &Declar
         fetch_user_into(client, name, &mut current).await?;
     }
     if !(declared.users.is_empty() && declared.groups.is_empty() && declared.policies.is_empty()) {
-        read_groups_and_policies(client, &mut current).await?;
+        fetch_groups_and_policies_into(client, &mut current).await?;
     }
     for (name, bucket) in &declared.buckets {
         let state = fetch_bucket_settings(client, name, Some(bucket)).await?;
@@ -59,7 +62,7 @@ pub(super) async fn fetch_current_state(client: &RetryingClient) -> Result<Curre
     for user in list.users.iter().filter(|user| !user.root) {
         fetch_user_into(client, &user.name, &mut current).await?;
     }
-    read_groups_and_policies(client, &mut current).await?;
+    fetch_groups_and_policies_into(client, &mut current).await?;
     for name in list_bucket_names(client).await.context("failed to list the buckets")? {
         let state = fetch_bucket_settings(client, &name, None).await?;
         current.buckets.extend(state.map(|state| (name, state)));
@@ -89,7 +92,7 @@ async fn fetch_user_into(client: &RetryingClient, name: &str, current: &mut Curr
     Ok(())
 }
 
-async fn read_groups_and_policies(client: &RetryingClient, current: &mut CurrentState) -> Result<()> {
+async fn fetch_groups_and_policies_into(client: &RetryingClient, current: &mut CurrentState) -> Result<()> {
     let list = call_api(client, routes::groups()).await.context("failed to list the groups")?;
     current.groups = list.groups.into_iter().map(|group| (group.name, group.permissions.into())).collect();
     let list = call_api(client, routes::policies()).await.context("failed to list the policies")?;
@@ -140,7 +143,7 @@ async fn fetch_bucket_settings(
     name: &str,
     declared: Option<&DeclaredBucket>,
 ) -> Result<Option<CurrentBucket>> {
-    match read_settings(client, name, declared).await {
+    match fetch_existing_bucket_settings(client, name, declared).await {
         Ok(state) => Ok(Some(state)),
         Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => Ok(None),
         Err(error) => {
@@ -150,14 +153,14 @@ async fn fetch_bucket_settings(
     }
 }
 
-async fn read_settings(
+async fn fetch_existing_bucket_settings(
     client: &RetryingClient,
     name: &str,
     declared: Option<&DeclaredBucket>,
 ) -> Result<CurrentBucket> {
     let mut state = CurrentBucket::default();
     // The policy also shows whether the bucket exists, because no policy can deny this request to root.
-    match get_setting(client, name, "policy").await {
+    match fetch_setting_document(client, name, "policy").await {
         Err(error) if declared.is_none() && is_denied(&error) => state.denied_settings.push("policy"),
         policy => state.policy = policy?.map(|text| String::from_utf8_lossy(&text).into_owned()),
     }
@@ -165,8 +168,8 @@ async fn read_settings(
         if declared.is_some_and(|bucket| !bucket.depends_on(setting)) {
             continue;
         }
-        match get_setting(client, name, setting.query_name()).await {
-            Ok(Some(document)) => parse_setting(setting, &document, &mut state)?,
+        match fetch_setting_document(client, name, setting.query_name()).await {
+            Ok(Some(document)) => parse_setting_into(setting, &document, &mut state)?,
             Ok(None) => {}
             Err(error) if is_denied(&error) => state.denied_settings.push(setting.query_name()),
             Err(error) => return Err(error),
@@ -175,7 +178,7 @@ async fn read_settings(
     if declared
         .is_some_and(|bucket| bucket.block.is_none() && (bucket.public_read.is_some() || bucket.policy.is_some()))
     {
-        match get_setting(client, name, "publicAccessBlock").await {
+        match fetch_setting_document(client, name, "publicAccessBlock").await {
             Ok(Some(document)) => state.block = read_public_access_block(&document)?,
             // A policy that locks the caller out must remain replaceable. The server enforces the block anyway.
             Err(error) if !is_denied(&error) => return Err(error),
@@ -201,8 +204,10 @@ async fn read_settings(
     }
     if declared.is_none() {
         for setting in BucketSetting::ALL {
-            match has_undeclarable_setting(client, name, setting).await {
-                Err(error) if is_denied(&error) => state.denied_settings.push(setting_names(setting).name),
+            match fetch_has_undeclarable_setting(client, name, setting).await {
+                Err(error) if is_denied(&error) => {
+                    state.denied_settings.push(setting_name_and_subresource(setting).name)
+                }
                 // An older server does not have the setting.
                 Err(error) if matches!(s3_error_code(&error), Some("NotImplemented" | "MethodNotAllowed")) => {}
                 response => state.undeclarable.extend(response?.then_some(setting)),
@@ -213,7 +218,7 @@ async fn read_settings(
 }
 
 /// Returns whether the bucket has `setting` and a file cannot declare it, so that an export must name it.
-async fn has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting: BucketSetting) -> Result<bool> {
+async fn fetch_has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting: BucketSetting) -> Result<bool> {
     match setting {
         // These are exported.
         BucketSetting::Policy
@@ -240,15 +245,15 @@ async fn has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting
         | BucketSetting::Analytics
         | BucketSetting::Abac
         | BucketSetting::Replication => {
-            let subresource = setting_names(setting).subresource.context("the setting has no subresource")?;
-            let document = get_setting(client, bucket, subresource).await?;
+            let subresource = setting_name_and_subresource(setting).subresource.context("the setting has no subresource")?;
+            let document = fetch_setting_document(client, bucket, subresource).await?;
             // A new bucket has ownership controls. Their absence enables ACLs.
             Ok(document.map_or(setting == BucketSetting::OwnershipControls, |document| differs_from_default(setting, &document)))
         }
     }
 }
 
-fn parse_setting(setting: BucketSubresource, document: &Bytes, state: &mut CurrentBucket) -> Result<()> {
+fn parse_setting_into(setting: BucketSubresource, document: &Bytes, state: &mut CurrentBucket) -> Result<()> {
     match setting {
         BucketSubresource::Versioning => {
             let (status, _) = parse_versioning_xml(document)?;
@@ -268,7 +273,7 @@ fn is_denied(error: &anyhow::Error) -> bool {
 }
 
 /// Fetches a bucket's subresource. Returns `None` if the bucket does not have it.
-async fn get_setting(client: &RetryingClient, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
+async fn fetch_setting_document(client: &RetryingClient, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
     let is_absent = |code: &str| code != "NoSuchBucket" && (code.starts_with("NoSuch") || code.contains("NotFound"));
     match client.send_with_retries(&UnsignedRequest::for_bucket(Method::GET, bucket, subresource)).await {
         Ok(document) => Ok(Some(document)),

@@ -89,11 +89,11 @@ fn unreachable_states_are_all_reported() {
 
 #[test]
 fn public_read_keeps_other_statements_and_their_ids() {
-    let public = public_read::set_public_read(Some(DENY_POLICY), "photos", true).unwrap().unwrap();
+    let public = public_read::policy_with_public_read_set(Some(DENY_POLICY), "photos", true).unwrap().unwrap();
     bucket_policy::validate(&public, "photos").unwrap();
     assert!(bucket_policy::allows_public_reads(&public));
-    assert_eq!(public_read::set_public_read(Some(&public), "photos", true).unwrap().unwrap(), public);
-    let private = public_read::set_public_read(Some(&public), "photos", false).unwrap().unwrap();
+    assert_eq!(public_read::policy_with_public_read_set(Some(&public), "photos", true).unwrap().unwrap(), public);
+    let private = public_read::policy_with_public_read_set(Some(&public), "photos", false).unwrap().unwrap();
     assert!(private.contains("s3:PutObject") && !bucket_policy::allows_public_reads(&private));
 }
 
@@ -105,7 +105,7 @@ fn an_export_plans_no_change() {
     let current = state_with_bucket(CurrentBucket {
         versioning: Versioning::Suspended,
         quota: Quota { bytes: Some(u64::MAX), objects: Some(0) },
-        policy: public_read::set_public_read(Some(DENY_POLICY), "photos", true).unwrap(),
+        policy: public_read::policy_with_public_read_set(Some(DENY_POLICY), "photos", true).unwrap(),
         lifecycle: rules.lifecycle.unwrap(),
         cors: rules.cors.unwrap(),
         ..CurrentBucket::default()
@@ -117,7 +117,7 @@ fn an_export_plans_no_change() {
 
 #[test]
 fn a_block_is_tightened_before_the_policy_changes_and_loosened_after() {
-    let policy = public_read::set_public_read(None, "photos", true).unwrap();
+    let policy = public_read::policy_with_public_read_set(None, "photos", true).unwrap();
     let blocked =
         state_with_bucket(CurrentBucket { policy, block: PublicAccessBlock::ALL, ..CurrentBucket::default() });
     let exported = export::render(&blocked).text;
@@ -134,7 +134,7 @@ fn a_block_is_tightened_before_the_policy_changes_and_loosened_after() {
 
 #[test]
 fn a_public_policy_is_not_exported_if_the_block_cannot_be_read() {
-    let policy = public_read::set_public_read(None, "photos", true).unwrap();
+    let policy = public_read::policy_with_public_read_set(None, "photos", true).unwrap();
     let exported = export::render(&state_with_bucket(CurrentBucket {
         policy,
         denied_settings: vec!["publicAccessBlock"],

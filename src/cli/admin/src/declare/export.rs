@@ -3,7 +3,7 @@
 use anyhow::Result;
 use cairn_gateway_core::identity::{NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_policy::public_read;
-use cairn_gateway_protocol::bucket_settings::setting_names;
+use cairn_gateway_protocol::bucket_settings::setting_name_and_subresource;
 use cairn_storage_api::meta::record::{BucketSetting, Versioning};
 
 use super::model::{BucketSubresource, CurrentBucket, CurrentState, CurrentUserOrGroup};
@@ -28,15 +28,15 @@ pub(super) fn render(current: &CurrentState) -> ExportFile {
         file.write_bucket(name, bucket);
     }
     for (name, policy) in current.policies.iter().filter(|(_, policy)| !policy.builtin) {
-        file.write_named_table(
+        file.write_table_if_name_valid(
             "policies",
             name,
-            names::check_group_or_policy,
+            names::check_group_or_policy_name,
             vec![("document", Some(quote_document(&policy.policy)))],
         );
     }
     for (name, group) in &current.groups {
-        file.write_user_or_group("groups", name, names::check_group_or_policy, group);
+        file.write_user_or_group("groups", name, names::check_group_or_policy_name, group);
     }
     for (name, user) in &current.users {
         if file.write_user_or_group("users", name, names::check_user_name, user) {
@@ -53,13 +53,14 @@ fn describe_omissions(bucket: &CurrentBucket) -> Vec<String> {
         omissions.push(format!("the settings that the caller may not read ({})", bucket.denied_settings.join(", ")));
     }
     if !bucket.undeclarable.is_empty() {
-        let names: Vec<_> = bucket.undeclarable.iter().map(|setting| setting_names(*setting).name).collect();
+        let names: Vec<_> =
+            bucket.undeclarable.iter().map(|setting| setting_name_and_subresource(*setting).name).collect();
         omissions.push(format!("the settings that a file cannot declare ({})", names.join(", ")));
     }
     if is_policy_withheld(bucket) {
         omissions.push("the public policy, because a setting that is left out may restrict it".to_owned());
     }
-    if bucket.lifecycle.iter().any(|rule| rules::lifecycle_settings(rule).is_none()) {
+    if bucket.lifecycle.iter().any(|rule| rules::lifecycle_rule_to_toml(rule).is_none()) {
         omissions.push("the lifecycle rules, because one has a transition, a date or no effect".to_owned());
     }
     omissions
@@ -67,9 +68,10 @@ fn describe_omissions(bucket: &CurrentBucket) -> Vec<String> {
 
 /// Returns whether the policy could make a copy of the bucket more public than the bucket is.
 fn is_policy_withheld(bucket: &CurrentBucket) -> bool {
-    let is_unknown = [BucketSubresource::PublicAccessBlock.query_name(), setting_names(BucketSetting::Abac).name]
-        .iter()
-        .any(|name| bucket.denied_settings.contains(name));
+    let is_unknown =
+        [BucketSubresource::PublicAccessBlock.query_name(), setting_name_and_subresource(BucketSetting::Abac).name]
+            .iter()
+            .any(|name| bucket.denied_settings.contains(name));
     (is_unknown || bucket.undeclarable.contains(&BucketSetting::Abac))
         && bucket.policy.as_deref().is_some_and(bucket_policy::is_public_policy)
 }
@@ -94,7 +96,7 @@ impl ExportFile {
     }
 
     /// Writes the table `[KIND.NAME]`. Returns false, and writes a comment, if a file cannot declare this name.
-    fn write_named_table(
+    fn write_table_if_name_valid(
         &mut self,
         kind: &str,
         name: &str,
@@ -114,7 +116,7 @@ impl ExportFile {
     fn write_bucket(&mut self, name: &str, bucket: &CurrentBucket) {
         let policy = bucket.policy.as_deref().filter(|_| !is_policy_withheld(bucket));
         let is_blocked = bucket.block.block_public_policy || bucket.block.restrict_public_buckets;
-        let private_policy = public_read::set_public_read(policy, name, false).ok().filter(|_| !is_blocked);
+        let private_policy = public_read::policy_with_public_read_set(policy, name, false).ok().filter(|_| !is_blocked);
         let private_policy = private_policy.as_ref().map_or(policy, Option::as_deref);
         let is_versioned = bucket.versioning == Versioning::Enabled;
         let settings = vec![
@@ -128,7 +130,7 @@ impl ExportFile {
             ("public_read", true_or_omit(private_policy != policy)),
             ("policy", policy.filter(|_| private_policy.is_some()).map(quote_document)),
         ];
-        if !self.write_named_table("buckets", name, names::check_bucket_name, settings) {
+        if !self.write_table_if_name_valid("buckets", name, names::check_bucket_name, settings) {
             return;
         }
         let path = dotted_key("buckets", name);
@@ -140,7 +142,7 @@ impl ExportFile {
         }
         // A partial list would remove the other rules.
         for rule in
-            bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>().unwrap_or_default()
+            bucket.lifecycle.iter().map(rules::lifecycle_rule_to_toml).collect::<Option<Vec<_>>>().unwrap_or_default()
         {
             self.write_table(&format!("[[{path}.lifecycle]]"), rule);
         }
@@ -161,7 +163,7 @@ impl ExportFile {
             ("groups", toml_list_if_any(&holder.groups)),
             ("disabled", true_or_omit(holder.disabled)),
         ];
-        let is_written = self.write_named_table(kind, name, check_name, settings);
+        let is_written = self.write_table_if_name_valid(kind, name, check_name, settings);
         if let Some(inline) = toml_list_if_any(holder.inline_policies.keys()).filter(|_| is_written) {
             self.note_omission(&dotted_key(kind, name), &format!("the inline policies {inline}"));
         }
@@ -175,7 +177,7 @@ impl ExportFile {
         }
         let settings = || vec![("user", Some(toml_string(name)))];
         if !user.access_key.starts_with(PLACEHOLDER_KEY_PREFIX) {
-            self.write_named_table("keys", &user.access_key, names::check_access_key, settings());
+            self.write_table_if_name_valid("keys", &user.access_key, names::check_access_key_name, settings());
         }
         for key in &user.keys {
             // A copy of such a key would have more rights than the original.
@@ -186,7 +188,7 @@ impl ExportFile {
                     &format!("the key {}, which is disabled, expires or has a policy", toml_string(&key.access_key)),
                 );
             } else {
-                self.write_named_table("keys", &key.access_key, names::check_access_key, settings());
+                self.write_table_if_name_valid("keys", &key.access_key, names::check_access_key_name, settings());
             }
         }
     }

@@ -104,13 +104,13 @@ async fn run_apply_unboxed(arguments: ApplyArgs) -> Result<()> {
     let warnings = if declared.is_empty() {
         vec![format!("{} declares no buckets, users, groups, policies or keys", file.display())]
     } else if dry_run {
-        let current = current::read_for_declared(&client, &declared).await?;
+        let current = current::fetch_state_for_declaration(&client, &declared).await?;
         plan::plan_changes(&declared, &current)?.iter().for_each(&mut report);
         plan::collect_warnings(&declared, &current, now_ms())
     } else {
         if needs_confirmation(yes) {
             let planned_changes =
-                plan::plan_changes(&declared, &current::read_for_declared(&client, &declared).await?)?;
+                plan::plan_changes(&declared, &current::fetch_state_for_declaration(&client, &declared).await?)?;
             let destructive = planned_changes.iter().filter(|change| change.is_destructive);
             let lines = destructive.map(|change| format!("{}: {}", change.setting, change.description)).collect();
             confirm_destructive_changes(lines, planned_changes.len()).await?;
@@ -175,7 +175,7 @@ pub async fn apply_until_converged(
     let mut round = 0;
     let mut conflict = None;
     loop {
-        let current = current::read_for_declared(client, declared).await;
+        let current = current::fetch_state_for_declaration(client, declared).await;
         let (changes, current) = match current
             .and_then(|current| Ok((plan::plan_changes(declared, &current)?, current)))
         {

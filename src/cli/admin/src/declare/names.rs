@@ -19,11 +19,11 @@ pub(super) fn check_user_name(name: &str) -> Result<()> {
     check_name(name, 1..=64, "-_.@+=")
 }
 
-pub(super) fn check_group_or_policy(name: &str) -> Result<()> {
+pub(super) fn check_group_or_policy_name(name: &str) -> Result<()> {
     check_name(name, 1..=128, "-_.@+=,")
 }
 
-pub(super) fn check_access_key(name: &str) -> Result<()> {
+pub(super) fn check_access_key_name(name: &str) -> Result<()> {
     check_name(name, 3..=128, "-_.@+=")
 }
 

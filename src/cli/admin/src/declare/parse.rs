@@ -83,32 +83,35 @@ impl DeclaredState {
         let root = TomlSection::new(String::new(), table.into(), &["buckets", "users", "groups", "policies", "keys"])?;
         let mut parser = DeclarationParser { root, problems: Vec::new() };
         let declared = Self {
-            buckets: parser.parse_tables("buckets", names::check_bucket_name, BUCKET_SETTINGS, |name, table| {
-                parse_bucket(name, table, directory)
-            }),
-            users: parser.parse_tables(
+            buckets: parser.take_tables_recording_problems(
+                "buckets",
+                names::check_bucket_name,
+                BUCKET_SETTINGS,
+                |name, table| parse_bucket(name, table, directory),
+            ),
+            users: parser.take_tables_recording_problems(
                 "users",
                 names::check_user_name,
                 &["policies", "groups", "disabled"],
                 |_, table| parse_user_or_group(table),
             ),
-            groups: parser.parse_tables(
+            groups: parser.take_tables_recording_problems(
                 "groups",
-                names::check_group_or_policy,
+                names::check_group_or_policy_name,
                 &["policies", "disabled"],
                 |_, table| parse_user_or_group(table),
             ),
-            policies: parser.parse_tables(
+            policies: parser.take_tables_recording_problems(
                 "policies",
-                names::check_group_or_policy,
+                names::check_group_or_policy_name,
                 &["document", "file"],
                 |_, table| parse_policy(table, directory),
             ),
-            keys: parser.parse_tables(
+            keys: parser.take_tables_recording_problems(
                 "keys",
-                names::check_access_key,
+                names::check_access_key_name,
                 &["user", "secret_env", "secret_file"],
-                |_, table| parse_key(table, directory),
+                |_, table| parse_key_and_load_secret(table, directory),
             ),
         };
         ensure_no_problems(&parser.problems)?;
@@ -123,7 +126,7 @@ struct DeclarationParser {
 
 impl DeclarationParser {
     /// Parses the tables `[KIND.NAME]`, and records the first problem of each.
-    fn parse_tables<T>(
+    fn take_tables_recording_problems<T>(
         &mut self,
         kind: &str,
         check_name: fn(&str) -> Result<()>,
@@ -254,7 +257,7 @@ fn take_inline_or_file_text(
     }
 }
 
-fn parse_key(mut table: TomlSection, directory: &Path) -> Result<DeclaredAccessKey> {
+fn parse_key_and_load_secret(mut table: TomlSection, directory: &Path) -> Result<DeclaredAccessKey> {
     let user =
         table.take_string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
     names::check_user_name(&user).map_err(|error| table.error("user", error))?;

@@ -96,7 +96,7 @@ pub(super) fn collect_warnings(declared: &DeclaredState, current: &CurrentState,
 fn public_read_warning(name: &str, desired: &DeclaredBucket, old: &CurrentBucket) -> Option<String> {
     let is_restricted = desired.block.unwrap_or(old.block).restrict_public_buckets;
     let stays_public = || {
-        let private_policy = public_read::set_public_read(old.policy.as_deref(), name, false);
+        let private_policy = public_read::policy_with_public_read_set(old.policy.as_deref(), name, false);
         private_policy.ok().flatten().as_deref().is_some_and(bucket_policy::is_public_policy)
     };
     let problem = match (desired.public_read?, is_restricted) {
@@ -244,7 +244,7 @@ impl ChangePlanner<'_> {
         let path = dotted_key("buckets", name);
         let old = match self.current.buckets.get(name) {
             Some(old) if !old.denied_settings.is_empty() => {
-                return self.plan_unreadable_bucket(name, &path, desired, old);
+                return self.plan_policy_of_unreadable_bucket(name, &path, desired, old);
             }
             Some(old) => old.clone(),
             None if desired.lock == Some(true) => {
@@ -262,13 +262,13 @@ impl ChangePlanner<'_> {
         self.plan_versioning(name, &path, desired, &old)?;
         self.plan_object_lock(name, &path, desired, &old)?;
         self.plan_quota(name, &path, desired, old.quota);
-        self.plan_rules(name, &path, desired, &old);
+        self.plan_cors_storage_and_lifecycle(name, &path, desired, &old);
         // Last, because a policy can deny the other requests.
-        self.plan_bucket_policy(name, &path, desired, &old)
+        self.plan_policy_and_access_block(name, &path, desired, &old)
     }
 
     /// Plans only the policy of a bucket whose other settings could not be read. The next round plans those.
-    fn plan_unreadable_bucket(
+    fn plan_policy_of_unreadable_bucket(
         &mut self,
         name: &str,
         path: &str,
@@ -282,7 +282,7 @@ impl ChangePlanner<'_> {
              permissions"
         );
         let first_new_index = self.changes.len();
-        self.plan_bucket_policy(name, path, desired, old)?;
+        self.plan_policy_and_access_block(name, path, desired, old)?;
         let Some(change) = self.changes.get_mut(first_new_index) else {
             bail!(
                 "{path}.policy: under this policy, the caller may not read the bucket's other declared settings \
@@ -369,7 +369,13 @@ impl ChangePlanner<'_> {
         }
     }
 
-    fn plan_rules(&mut self, name: &str, path: &str, desired: &DeclaredBucket, old: &CurrentBucket) {
+    fn plan_cors_storage_and_lifecycle(
+        &mut self,
+        name: &str,
+        path: &str,
+        desired: &DeclaredBucket,
+        old: &CurrentBucket,
+    ) {
         let call = |subresource, document: Option<String>| match document {
             Some(document) => UnsignedRequest::for_bucket(Method::PUT, name, subresource).with_body(document),
             None => UnsignedRequest::for_bucket(Method::DELETE, name, subresource),
@@ -409,7 +415,7 @@ impl ChangePlanner<'_> {
         }
     }
 
-    fn plan_bucket_policy(
+    fn plan_policy_and_access_block(
         &mut self,
         name: &str,
         path: &str,
@@ -419,7 +425,7 @@ impl ChangePlanner<'_> {
         let setting = format!("{path}.{}", if desired.policy.is_some() { "policy" } else { "public_read" });
         let mut new = desired.policy.clone().or_else(|| old.policy.clone());
         if let Some(is_public_read) = desired.public_read {
-            new = public_read::set_public_read(new.as_deref(), name, is_public_read)
+            new = public_read::policy_with_public_read_set(new.as_deref(), name, is_public_read)
                 .context("the bucket's policy is not a JSON object")?;
             ensure!(
                 is_public_read || !new.as_deref().is_some_and(bucket_policy::allows_public_reads),

@@ -36,16 +36,16 @@ const CORS_SETTINGS: &[&str] = &["id", "origins", "methods", "headers", "expose_
 
 pub(super) fn parse_lifecycle(bucket: &mut TomlSection) -> Result<Option<Vec<LifecycleRule>>> {
     let normalize = |rules: &[LifecycleRule]| parse_lifecycle_xml(lifecycle_to_xml(rules).finish().as_bytes());
-    parse_list(bucket, "lifecycle", LIFECYCLE_SETTINGS, parse_lifecycle_rule, normalize)
+    take_validated_rules(bucket, "lifecycle", LIFECYCLE_SETTINGS, parse_lifecycle_rule, normalize)
 }
 
 pub(super) fn parse_cors(bucket: &mut TomlSection) -> Result<Option<Vec<cors::CorsRule>>> {
     let normalize = |rules: &[cors::CorsRule]| parse_cors_xml(cors_document(rules).as_bytes()).map(|cors| cors.0);
-    parse_list(bucket, "cors", CORS_SETTINGS, |table, _| parse_cors_rule(table), normalize)
+    take_validated_rules(bucket, "cors", CORS_SETTINGS, |table, _| parse_cors_rule(table), normalize)
 }
 
 /// Parses a list of rules. Each is validated alone, so that an error can name it, and then with the others.
-fn parse_list<T: Serialize>(
+fn take_validated_rules<T: Serialize>(
     bucket: &mut TomlSection,
     key: &str,
     known_keys: &[&str],
@@ -141,7 +141,7 @@ pub(super) fn normalize_lifecycle_rule(rule: &LifecycleRule) -> LifecycleRule {
 pub(super) type TomlSettings = Vec<(&'static str, Option<String>)>;
 
 /// Returns a rule in the file's form, or `None` if the file cannot express it.
-pub(super) fn lifecycle_settings(rule: &LifecycleRule) -> Option<TomlSettings> {
+pub(super) fn lifecycle_rule_to_toml(rule: &LifecycleRule) -> Option<TomlSettings> {
     let (days, delete_markers) = match rule.expiration {
         _ if !rule.transitions.is_empty() => return None,
         None if rule.noncurrent.is_none() && rule.abort_after_days.is_none() => return None,

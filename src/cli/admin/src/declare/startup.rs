@@ -33,7 +33,7 @@ impl DeclaredState {
     ///
     /// # Errors
     /// Lists the settings that a new cluster would reject, such as a reference to a policy that is not declared.
-    pub fn check_new_cluster(&self, root_access_key: Option<&str>) -> Result<()> {
+    pub fn check_applies_to_new_cluster(&self, root_access_key: Option<&str>) -> Result<()> {
         let mut new_cluster = CurrentState::default();
         new_cluster
             .users
@@ -58,7 +58,7 @@ impl DeclaredState {
     ///
     /// # Errors
     /// Lists the policies that do not.
-    pub fn check_startup_access(&self) -> Result<()> {
+    pub fn check_policies_allow_startup(&self) -> Result<()> {
         let problems =
             self.buckets.iter().filter_map(|(name, bucket)| check_root_can_read_settings(name, bucket).err());
         ensure_no_problems(&problems.collect::<Vec<_>>())

@@ -33,7 +33,7 @@ const STATUS_RETRIES: u32 = 3;
 pub fn run_fsck(verify: bool, repair: bool, endpoint: &AdminEndpoint) -> BoxFuture<'_, u8> {
     Box::pin(async move {
         let mut results = FsckResults::new(endpoint.json);
-        let result = check_all(verify, repair, endpoint, &mut results).await;
+        let result = run_all_fsck_phases(verify, repair, endpoint, &mut results).await;
         // Even after an error, report the findings so far, which may have taken days.
         if result.is_ok() || !results.is_clean() {
             if let Err(error) = &result {
@@ -53,7 +53,12 @@ pub fn run_fsck(verify: bool, repair: bool, endpoint: &AdminEndpoint) -> BoxFutu
     })
 }
 
-async fn check_all(verify: bool, repair: bool, endpoint: &AdminEndpoint, results: &mut FsckResults) -> Result<()> {
+async fn run_all_fsck_phases(
+    verify: bool,
+    repair: bool,
+    endpoint: &AdminEndpoint,
+    results: &mut FsckResults,
+) -> Result<()> {
     let mut status = endpoint.call(routes::status()).await?;
     for _ in 0..STATUS_RETRIES {
         if status.disks.iter().any(|disk| !disk.up) {
@@ -87,7 +92,7 @@ async fn check_all(verify: bool, repair: bool, endpoint: &AdminEndpoint, results
     run.run_phase(FsckPhase::Groups, FsckScheduler::for_groups(groups, &status, verify), results).await?;
     run.begin_phase(FsckPhase::Disks, disks.len());
     run.run_phase(FsckPhase::Disks, FsckScheduler::for_disks(disks), results).await?;
-    run.find_damaged_objects(results).await?;
+    run.fetch_damaged_objects_into(results).await?;
     run.progress_bar.finish_and_clear();
     Ok(())
 }
@@ -132,7 +137,9 @@ impl FsckRun<'_> {
         results: &mut FsckResults,
     ) -> Result<()> {
         let steps_before = self.progress_bar.position();
-        while let Some((page, response)) = scan.next_finished_page(&|page| self.fetch_page(phase, page)).await {
+        while let Some((page, response)) =
+            scan.start_pages_and_await_next(&|page| self.run_check_on_page(phase, page)).await
+        {
             match response {
                 Ok(check) => results.add_page(check, phase == FsckPhase::Groups),
                 Err(error) => {
@@ -155,7 +162,7 @@ impl FsckRun<'_> {
         Ok(())
     }
 
-    fn fetch_page<'a>(&'a self, phase: FsckPhase, page: &FsckPageRequest) -> BoxFuture<'a, Result<FsckPage>> {
+    fn run_check_on_page<'a>(&'a self, phase: FsckPhase, page: &FsckPageRequest) -> BoxFuture<'a, Result<FsckPage>> {
         let after = page.after.as_ref();
         let call = match phase {
             FsckPhase::Metadata => {
@@ -170,7 +177,7 @@ impl FsckRun<'_> {
         })
     }
 
-    async fn find_damaged_objects(&self, results: &mut FsckResults) -> Result<()> {
+    async fn fetch_damaged_objects_into(&self, results: &mut FsckResults) -> Result<()> {
         let lost = results.sort_and_list_lost_chunks();
         let mut batches: Vec<&[String]> = lost.chunks(CHUNKS_PER_BATCH).collect();
         while let Some(batch) = batches.pop() {

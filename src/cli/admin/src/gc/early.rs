@@ -18,7 +18,7 @@ use humantime::format_duration;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use super::{GcRunOutcome, bytes_freed_between, collect_due_manifests};
+use super::{GcRunOutcome, bytes_freed_between, garbage_collect_due_manifests};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a blocker may last during a run. Outlasts an election.
@@ -83,13 +83,13 @@ pub(super) async fn run(endpoint: AdminEndpoint, yes: bool) -> Result<()> {
 /// Runs all steps, and returns the problems that left garbage behind.
 async fn collect_garbage(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<Vec<String>> {
     // This step expires history, which may release further objects.
-    if !collect_due_manifests(endpoint, spinner).await?.complete {
+    if !garbage_collect_due_manifests(endpoint, spinner).await?.complete {
         return Ok(vec!["a metadata group did not respond: see `cairn status`".to_owned()]);
     }
-    let mut problems = collect_in_groups(endpoint, spinner).await?;
+    let mut problems = run_group_gc_and_wait(endpoint, spinner).await?;
     if problems.is_empty() {
-        problems = run_on_disks(endpoint, spinner, DiskStep::Scan).await?;
-        problems.extend(run_on_disks(endpoint, spinner, DiskStep::Sweep).await?);
+        problems = run_disk_step_and_wait(endpoint, spinner, DiskStep::Scan).await?;
+        problems.extend(run_disk_step_and_wait(endpoint, spinner, DiskStep::Sweep).await?);
         if !problems.is_empty() {
             problems = [endpoint.call_with_long_timeout(routes::early_gc()).await?.blockers, problems].concat();
         }
@@ -97,11 +97,11 @@ async fn collect_garbage(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Res
     Ok(problems)
 }
 
-async fn collect_in_groups(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<Vec<String>> {
+async fn run_group_gc_and_wait(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<Vec<String>> {
     let mut state = endpoint.call_with_long_timeout(routes::early_gc_groups()).await?;
     let mut progress = GroupProgress::new(Instant::now());
     loop {
-        if let Some(problems) = progress.record_poll_and_check_end(&state, Instant::now()) {
+        if let Some(problems) = progress.record_poll_for_final_problems(&state, Instant::now()) {
             return Ok(problems);
         }
         spinner.set_message(format!(
@@ -127,7 +127,7 @@ impl GroupProgress {
     }
 
     /// Records a poll. Returns `None` to keep waiting, and otherwise the problems that left garbage behind.
-    fn record_poll_and_check_end(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
+    fn record_poll_for_final_problems(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
         let previous = std::mem::replace(&mut self.pending, pending_manifests(state));
         if !state.blockers.is_empty() {
             return (now.duration_since(self.last_unblocked) > BLOCKED_TIMEOUT).then(|| state.blockers.clone());
@@ -192,7 +192,11 @@ impl DiskStep {
     }
 }
 
-async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: DiskStep) -> Result<Vec<String>> {
+async fn run_disk_step_and_wait(
+    endpoint: &AdminEndpoint,
+    spinner: &ProgressBar,
+    step: DiskStep,
+) -> Result<Vec<String>> {
     let (initial_states, mut status) = step.start_or_poll(endpoint, true).await?;
     let mut states = initial_states.clone();
     let mut progress = DiskProgress { counters: Vec::new(), last_change: Instant::now() };
@@ -294,7 +298,7 @@ mod tests {
         let start = Instant::now();
         let mut progress = GroupProgress::new(start);
         let mut poll = |seconds, pending| {
-            progress.record_poll_and_check_end(&one_group(pending), start + Duration::from_secs(seconds))
+            progress.record_poll_for_final_problems(&one_group(pending), start + Duration::from_secs(seconds))
         };
         for (seconds, pending) in [(0, 9), (100, 8), (220, 10)] {
             assert_eq!(poll(seconds, pending), None, "after {seconds} s");
@@ -309,10 +313,10 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let blocked = EarlyCollection { blockers: vec!["no leader".to_owned()], ..one_group(0) };
         let mut progress = GroupProgress::new(start);
-        assert_eq!(progress.record_poll_and_check_end(&blocked, at(15)), None);
-        assert_eq!(progress.record_poll_and_check_end(&one_group(9), at(16)), None);
-        assert_eq!(progress.record_poll_and_check_end(&blocked, at(31)), None);
-        assert_eq!(progress.record_poll_and_check_end(&blocked, at(32)).unwrap(), ["no leader"]);
+        assert_eq!(progress.record_poll_for_final_problems(&blocked, at(15)), None);
+        assert_eq!(progress.record_poll_for_final_problems(&one_group(9), at(16)), None);
+        assert_eq!(progress.record_poll_for_final_problems(&blocked, at(31)), None);
+        assert_eq!(progress.record_poll_for_final_problems(&blocked, at(32)).unwrap(), ["no leader"]);
     }
 
     #[test]

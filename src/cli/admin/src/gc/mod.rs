@@ -105,7 +105,7 @@ struct GcRunOutcome {
 /// and then on the disks.
 async fn run(endpoint: &AdminEndpoint) -> Result<GcRunOutcome> {
     let spinner = ProgressBar::new_spinner();
-    let groups = collect_due_manifests(endpoint, &spinner).await?;
+    let groups = garbage_collect_due_manifests(endpoint, &spinner).await?;
     let initial_status = endpoint.call_with_long_timeout(routes::gc_disks()).await?;
     let mut status = initial_status.clone();
     while status.disks.iter().any(|disk| matches!(disk.run, Some(RunState::Waiting | RunState::Running))) {
@@ -125,7 +125,7 @@ async fn run(endpoint: &AdminEndpoint) -> Result<GcRunOutcome> {
 }
 
 /// Repeats the groups' collection step until nothing more is due, and returns the last response.
-async fn collect_due_manifests(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<GcStepResponse> {
+async fn garbage_collect_due_manifests(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<GcStepResponse> {
     let mut removed_references = 0;
     loop {
         let step = endpoint.call_with_long_timeout(routes::gc_groups()).await?;

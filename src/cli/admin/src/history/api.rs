@@ -50,7 +50,7 @@ impl BucketHistoryClient<'_> {
     }
 
     /// Returns the lowest key that starts with `prefix` at `point`.
-    pub async fn first_key_at(self, point: &ResolvedMoment, prefix: &str) -> Result<Option<String>> {
+    pub async fn fetch_first_key_at(self, point: &ResolvedMoment, prefix: &str) -> Result<Option<String>> {
         let view = if *point == ResolvedMoment::Now {
             self.name.to_owned()
         } else {
@@ -65,7 +65,10 @@ impl BucketHistoryClient<'_> {
     /// Returns whether a prefix or, if `exact`, a key is known to select nothing at `point`, as a mistyped one does.
     pub async fn query_matches_nothing(self, point: &ResolvedMoment, prefix: &str, exact: bool) -> bool {
         !prefix.is_empty()
-            && self.first_key_at(point, prefix).await.is_ok_and(|first| first.is_none_or(|key| exact && key != prefix))
+            && self
+                .fetch_first_key_at(point, prefix)
+                .await
+                .is_ok_and(|first| first.is_none_or(|key| exact && key != prefix))
     }
 
     /// Resolves a relative time by the server's clock, because history is recorded by that clock.

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 
 use super::length::DurationArgument;
 use super::moment::{MomentArgument, parse_snapshot_name};
-use super::target::{ForkSourceArgument, PathArgument, parse_bucket_argument};
+use super::target::{ForkSourceArgument, PathArgument, validate_bucket_argument};
 
 #[derive(Debug, Subcommand)]
 pub enum TimeTravelCommand {
@@ -54,7 +54,7 @@ pub enum SnapshotCommand {
     /// A snapshot holds the current version of each key, with its metadata, tags, ACL and annotations. Its name can
     /// have up to 63 characters.
     Create {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         /// Lowercase letters, digits and hyphens [default: manual-YYYYMMDD-HHMMSS]
         #[arg(value_parser = parse_snapshot_name)]
@@ -67,14 +67,14 @@ pub enum SnapshotCommand {
     },
     /// List the snapshots of a bucket, oldest first.
     List {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         #[command(flatten)]
         endpoint: AdminEndpoint,
     },
     /// Delete snapshots. Garbage collection then frees the data that only they kept.
     Delete {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         #[arg(value_name = "NAME", required = true, value_parser = parse_snapshot_name)]
         names: Vec<String>,
@@ -125,7 +125,7 @@ pub enum SnapshotCommand {
     /// Periods count from the Unix epoch, so a day begins at midnight UTC. The snapshot is taken some time after its
     /// period begins. Periods during which the cluster is down are skipped.
     Schedule {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         /// Name of the schedule. Its snapshots are named NAME-YYYYMMDD-HHMMSS.
         #[arg(value_parser = parse_snapshot_name)]
@@ -143,7 +143,7 @@ pub enum SnapshotCommand {
     },
     /// Remove a schedule. Its snapshots stay.
     Unschedule {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         /// Name of the schedule.
         #[arg(value_parser = parse_snapshot_name)]
@@ -159,7 +159,7 @@ pub enum HistorySubcommand {
     ///
     /// The space is the sum of the past versions' full sizes, whereas quotas count shared bytes once.
     Show {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         #[command(flatten)]
         endpoint: AdminEndpoint,
@@ -168,7 +168,7 @@ pub enum HistorySubcommand {
     ///
     /// Shortening the window discards history, and on a terminal asks for confirmation.
     Window {
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: String,
         /// A duration such as 7d; `off`; or `default`, to follow the cluster's setting `history-window`.
         #[arg(value_name = "TIME|off|default", value_parser = WindowArgument::parse)]
@@ -199,7 +199,7 @@ pub struct ForkArgs {
     #[arg(value_name = "BUCKET[@SNAPSHOT]", value_parser = ForkSourceArgument::parse)]
     pub source: ForkSourceArgument,
     /// Name of the new bucket.
-    #[arg(value_name = "NEW", required_unless_present = "abort", value_parser = parse_bucket_argument)]
+    #[arg(value_name = "NEW", required_unless_present = "abort", value_parser = validate_bucket_argument)]
     pub name: Option<String>,
     /// Delete the unfinished fork NEW instead of resuming it. The source may be omitted.
     #[arg(long)]

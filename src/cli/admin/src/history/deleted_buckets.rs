@@ -16,14 +16,14 @@ use super::arguments::{ConsentArgs, RestoreMatchArgs, RewindOptions};
 use super::moment::MomentArgument;
 use super::output::{HistoryOutput, truncate_to_seconds};
 use super::restore;
-use super::target::{HistoryTarget, parse_bucket_argument, parse_bucket_name};
+use super::target::{HistoryTarget, parse_bucket_name, validate_bucket_argument};
 
 #[derive(Debug, Subcommand)]
 pub enum DeletedBucketCommand {
     /// List the deleted buckets that can be brought back.
     Deleted {
         /// List only the buckets that had this name.
-        #[arg(value_parser = parse_bucket_argument)]
+        #[arg(value_parser = validate_bucket_argument)]
         bucket: Option<String>,
         #[command(flatten)]
         endpoint: AdminEndpoint,
@@ -62,7 +62,7 @@ pub enum DeletedBucketCommand {
 #[derive(Debug, Args)]
 pub struct DeletedBucketArgs {
     /// Name of the deleted bucket.
-    #[arg(value_parser = parse_bucket_argument)]
+    #[arg(value_parser = validate_bucket_argument)]
     bucket: String,
     /// The id from `cairn bucket deleted`, if several deleted buckets had this name.
     #[arg(long)]
@@ -74,9 +74,11 @@ pub struct DeletedBucketArgs {
 pub(crate) async fn run(mut command: DeletedBucketCommand) -> Result<()> {
     match &mut command {
         DeletedBucketCommand::Deleted { bucket: None, .. } => {}
-        DeletedBucketCommand::Deleted { bucket: Some(bucket), endpoint } => endpoint.resolve_bucket_argument(bucket)?,
+        DeletedBucketCommand::Deleted { bucket: Some(bucket), endpoint } => {
+            endpoint.select_alias_and_reduce_to_bucket(bucket)?
+        }
         DeletedBucketCommand::Undelete { choice, .. } | DeletedBucketCommand::Purge { choice, .. } => {
-            choice.endpoint.resolve_bucket_argument(&mut choice.bucket)?
+            choice.endpoint.select_alias_and_reduce_to_bucket(&mut choice.bucket)?
         }
     }
     match command {
@@ -86,7 +88,13 @@ pub(crate) async fn run(mut command: DeletedBucketCommand) -> Result<()> {
         }
         DeletedBucketCommand::Undelete { choice, name, owner, empty } => {
             let deleted = find_deleted_bucket(&choice).await?;
-            undelete(&choice.endpoint, &deleted, &UndeleteRequest { id: deleted.id, name, owner }, empty).await
+            undelete_and_restore_objects(
+                &choice.endpoint,
+                &deleted,
+                &UndeleteRequest { id: deleted.id, name, owner },
+                empty,
+            )
+            .await
         }
         DeletedBucketCommand::Purge { choice, consent } => {
             confirm_and_purge(&choice.endpoint, &find_deleted_bucket(&choice).await?, consent).await
@@ -143,7 +151,7 @@ async fn find_deleted_bucket(DeletedBucketArgs { bucket, id, endpoint }: &Delete
     }
 }
 
-async fn undelete(
+async fn undelete_and_restore_objects(
     endpoint: &AdminEndpoint,
     deleted: &DeletedBucket,
     request: &UndeleteRequest,

@@ -24,7 +24,7 @@ impl DurationArgument {
     }
 
     /// Refuses a bare `m` if this length is shorter than the one that it replaces. `None` means that is unknown.
-    pub fn reject_ambiguous_unit(self, old_ms: Option<u64>) -> Result<()> {
+    pub fn reject_ambiguous_unit_if_shorter(self, old_ms: Option<u64>) -> Result<()> {
         let minutes = self.ms / 60_000 % (24 * 60);
         ensure!(
             !self.is_ambiguous || old_ms.is_some_and(|old_ms| self.ms >= old_ms),
@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_bare_m_is_refused_only_where_it_may_shorten() {
-        let passes = |text, old_ms| DurationArgument::parse(text).unwrap().reject_ambiguous_unit(old_ms).is_ok();
+        let passes =
+            |text, old_ms| DurationArgument::parse(text).unwrap().reject_ambiguous_unit_if_shorter(old_ms).is_ok();
         for text in ["6m", "6 m", "1y6m", "6m2d3h"] {
             assert!(!passes(text, Some(u64::MAX)) && !passes(text, None) && passes(text, Some(360_000)), "{text}");
         }

@@ -89,10 +89,10 @@ fn resolve_bucket_aliases(command: &mut TimeTravelCommand) -> Result<()> {
         )
         | TimeTravelCommand::History(
             HistorySubcommand::Show { bucket, endpoint } | HistorySubcommand::Window { bucket, endpoint, .. },
-        ) => endpoint.resolve_bucket_argument(bucket),
+        ) => endpoint.select_alias_and_reduce_to_bucket(bucket),
         TimeTravelCommand::Fork(ForkArgs { source, name, endpoint, .. }) => std::iter::once(&mut source.bucket)
             .chain(name)
-            .try_for_each(|bucket| endpoint.resolve_bucket_argument(bucket)),
+            .try_for_each(|bucket| endpoint.select_alias_and_reduce_to_bucket(bucket)),
         TimeTravelCommand::Snapshot(SnapshotCommand::Diff { .. } | SnapshotCommand::Restore { .. })
         | TimeTravelCommand::History(HistorySubcommand::Purge { .. })
         | TimeTravelCommand::Rewind { .. } => Ok(()),

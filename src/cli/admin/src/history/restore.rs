@@ -85,7 +85,7 @@ pub async fn run(
     let skip_failed = options.matching.skip_failed;
     let mut preview = RewindTotals::default();
     if !options.dry_run && (needs_confirmation || !skip_failed) {
-        preview = restore.run_pass(RewindOptions { dry_run: true, quiet: true, ..options }).await?;
+        preview = restore.rewind_or_preview_all_keys(RewindOptions { dry_run: true, quiet: true, ..options }).await?;
     }
     if preview.failed > 0 && !skip_failed {
         let failed = format_count(preview.failed, "key");
@@ -106,13 +106,13 @@ pub async fn run(
         let undo = if options.no_undo { " No undo snapshot is taken." } else { "" };
         require_typed_yes(&format!("This returns {target} to {}: {}.{undo}", restore.to, preview.describe(true)))?;
     }
-    let totals = restore.run_pass(options).await?;
+    let totals = restore.rewind_or_preview_all_keys(options).await?;
     restore.print_outcome_or_fail(&totals, options.dry_run).await
 }
 
 impl RewindRun<'_> {
     /// Goes through all keys once, and prints the changes of each step.
-    async fn run_pass(&mut self, options: RewindOptions) -> Result<RewindTotals> {
+    async fn rewind_or_preview_all_keys(&mut self, options: RewindOptions) -> Result<RewindTotals> {
         let RewindOptions { dry_run, no_undo, quiet, .. } = options;
         let mut request = history::HistoryRestoreRequest {
             to: self.to.to_api_string(),

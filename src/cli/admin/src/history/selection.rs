@@ -34,8 +34,9 @@ impl RewindSelection {
         if matching.exact || matching.prefix || is_folder(path) {
             return Ok(select(path.to_owned(), matching.exact));
         }
-        let folder = path.len() < MAX_KEY_LEN && first_key_now_or_at(bucket, &folder_prefix(path), to).await?.is_some();
-        let first = match first_key_now_or_at(bucket, path, to).await {
+        let folder =
+            path.len() < MAX_KEY_LEN && fetch_first_key_now_or_at(bucket, &folder_prefix(path), to).await?.is_some();
+        let first = match fetch_first_key_now_or_at(bucket, path, to).await {
             // A policy may allow listing only the folder.
             Err(error) if folder && error_status(&error) == Some(StatusCode::FORBIDDEN) => None,
             first => first?,
@@ -78,7 +79,7 @@ impl fmt::Display for RewindSelection {
 }
 
 /// Returns the lowest key that starts with `prefix`, now or at `point`.
-async fn first_key_now_or_at(
+async fn fetch_first_key_now_or_at(
     bucket: BucketHistoryClient<'_>,
     prefix: &str,
     point: &ResolvedMoment,
@@ -95,6 +96,6 @@ async fn first_key_now_or_at(
             (change, _) => break change.map(|change| change.key),
         }
     };
-    let current = bucket.first_key_at(&ResolvedMoment::Now, prefix).await?;
+    let current = bucket.fetch_first_key_at(&ResolvedMoment::Now, prefix).await?;
     Ok(first_changed_key.into_iter().chain(current).min())
 }

@@ -132,7 +132,7 @@ fn schedule_change_warning(
     }
     // A schedule also takes over the snapshots of a removed one that had its name.
     let old = overview.schedules.iter().find(|schedule| schedule.name == name);
-    interval.reject_ambiguous_unit(old.map(|old| old.every_ms))?;
+    interval.reject_ambiguous_unit_if_shorter(old.map(|old| old.every_ms))?;
     let excess = snapshot_count.saturating_sub(keep.into());
     let span_ms = interval.ms.saturating_mul(keep.into());
     let is_shorter = old.is_none_or(|old| span_ms < old.every_ms.saturating_mul(old.keep.into()));

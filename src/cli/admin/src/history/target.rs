@@ -44,8 +44,8 @@ pub fn parse_bucket_name(text: &str) -> Result<String, String> {
     place::parse_bucket_name(text).map_err(|error| error.to_string())
 }
 
-/// Checks a bucket that may follow an alias, and leaves it for [`AdminEndpoint::resolve_bucket_argument`].
-pub fn parse_bucket_argument(text: &str) -> Result<String, String> {
+/// Checks a bucket that may follow an alias, and leaves it for [`AdminEndpoint::select_alias_and_reduce_to_bucket`].
+pub fn validate_bucket_argument(text: &str) -> Result<String, String> {
     parse_bucket_name(place::strip_alias_prefix(text)).map(|_| text.to_owned())
 }
 
@@ -72,7 +72,7 @@ impl PathArgument {
 
     /// Returns the target, and selects its alias if it has one.
     pub async fn select_alias_and_parse(&self, endpoint: &mut AdminEndpoint) -> anyhow::Result<HistoryTarget> {
-        (self.parse)(endpoint.resolve_path_argument(&self.text).await?).map_err(anyhow::Error::msg)
+        (self.parse)(endpoint.select_alias_unless_bucket_exists(&self.text).await?).map_err(anyhow::Error::msg)
     }
 }
 
@@ -87,7 +87,7 @@ impl ForkSourceArgument {
     /// Parses `BUCKET[@SNAPSHOT]` or `BUCKET@TIME`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (bucket, at) = text.split_once('@').unwrap_or((text, "now"));
-        Ok(Self { bucket: parse_bucket_argument(bucket)?, at: MomentArgument::parse(at)? })
+        Ok(Self { bucket: validate_bucket_argument(bucket)?, at: MomentArgument::parse(at)? })
     }
 }
 

@@ -35,7 +35,7 @@ pub async fn set(
     let new = bucket_window.unwrap_or(DurationArgument::ZERO);
     if needs_confirmation(consent.yes) || new.is_ambiguous {
         let overview = bucket.fetch_overview_if_allowed().await?;
-        new.reject_ambiguous_unit(overview.as_ref().map(effective_window_ms))?;
+        new.reject_ambiguous_unit_if_shorter(overview.as_ref().map(effective_window_ms))?;
         match overview {
             _ if !needs_confirmation(consent.yes) => {}
             Some(overview) => {
@@ -81,10 +81,10 @@ async fn set_default_window_unboxed(
     let needs_confirmation = !confirmation.dry_run && needs_confirmation(confirmation.yes);
     if needs_confirmation || new.is_ambiguous {
         let old_ms = endpoint.call(routes::config()).await?.history_window_ms.unwrap_or(0);
-        new.reject_ambiguous_unit(Some(old_ms))?;
+        new.reject_ambiguous_unit_if_shorter(Some(old_ms))?;
         if needs_confirmation && new.ms < old_ms {
             let totals =
-                describe_default_window_usage(endpoint).await.unwrap_or_else(|error| format!("not counted: {error}"));
+                fetch_default_window_usage_text(endpoint).await.unwrap_or_else(|error| format!("not counted: {error}"));
             confirm_if_shorter(&format!("every bucket that follows the default ({totals})"), old_ms, new.ms)?;
         }
     }
@@ -92,7 +92,7 @@ async fn set_default_window_unboxed(
 }
 
 /// Sums the history of the buckets that the caller can list and that follow the default window.
-async fn describe_default_window_usage(endpoint: &AdminEndpoint) -> Result<String> {
+async fn fetch_default_window_usage_text(endpoint: &AdminEndpoint) -> Result<String> {
     let mut buckets = 0;
     let mut versions = 0_u64;
     let mut bytes = 0_u64;

@@ -39,7 +39,7 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
     let ca = ca.map(|path| path.to_string_lossy().into_owned());
 
     let fields = AccessKeyFields { expires: expires.map(format_rfc3339), ..AccessKeyFields::default() };
-    let created = create_user(&endpoint, &app, &scope, &fields).await?;
+    let created = create_user_with_policy_and_key(&endpoint, &app, &scope, &fields).await?;
     let settings = ClientSettings {
         endpoint: &endpoint.url,
         region: &region,
@@ -65,7 +65,7 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
 }
 
 /// Creates the user, which must be new, with its policy and key. Removes it again if a later step fails.
-async fn create_user(
+async fn create_user_with_policy_and_key(
     endpoint: &AdminEndpoint,
     name: &str,
     scope: &BucketScope,

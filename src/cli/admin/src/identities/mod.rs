@@ -51,16 +51,17 @@ async fn run_user_command_unboxed(command: UserCommand) -> Result<()> {
             endpoint.call_and_print(routes::user(&name), output::render_user).await.map(drop)
         }
         UserCommand::Set { name, renaming, endpoint } => {
-            send_and_report(&endpoint, routes::rename_user(&name, &to_rename_request(renaming)), "Updated").await
+            send_and_print_confirmation(&endpoint, routes::rename_user(&name, &to_rename_request(renaming)), "Updated")
+                .await
         }
         UserCommand::Disable { name, endpoint } => {
-            send_and_report(&endpoint, routes::switch_user(&name, "disable"), "Disabled").await
+            send_and_print_confirmation(&endpoint, routes::switch_user(&name, "disable"), "Disabled").await
         }
         UserCommand::Enable { name, endpoint } => {
-            send_and_report(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await
+            send_and_print_confirmation(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await
         }
         UserCommand::Attach { name, attachment, endpoint } => {
-            attach_policy_or_member(
+            attach_policy_or_join_group(
                 &endpoint,
                 UserOrGroupArgs { user: Some(name), group: attachment.group },
                 attachment.policy,
@@ -97,7 +98,7 @@ async fn run_group_command_unboxed(command: IamGroupCommand) -> Result<()> {
     match command {
         IamGroupCommand::Add { name, endpoint } => outcome::add_group(&endpoint, &name).await,
         IamGroupCommand::Remove { name, endpoint } => {
-            send_and_report(&endpoint, routes::remove_group(&name), "Removed").await
+            send_and_print_confirmation(&endpoint, routes::remove_group(&name), "Removed").await
         }
         IamGroupCommand::List { endpoint } => {
             endpoint.call_and_print(routes::groups(), output::render_groups).await.map(drop)
@@ -106,16 +107,17 @@ async fn run_group_command_unboxed(command: IamGroupCommand) -> Result<()> {
             endpoint.call_and_print(routes::group(&name), output::render_group).await.map(drop)
         }
         IamGroupCommand::Set { name, renaming, endpoint } => {
-            send_and_report(&endpoint, routes::rename_group(&name, &to_rename_request(renaming)), "Updated").await
+            send_and_print_confirmation(&endpoint, routes::rename_group(&name, &to_rename_request(renaming)), "Updated")
+                .await
         }
         IamGroupCommand::Disable { name, endpoint } => {
-            send_and_report(&endpoint, routes::switch_group(&name, "disable"), "Disabled").await
+            send_and_print_confirmation(&endpoint, routes::switch_group(&name, "disable"), "Disabled").await
         }
         IamGroupCommand::Enable { name, endpoint } => {
-            send_and_report(&endpoint, routes::switch_group(&name, "enable"), "Enabled").await
+            send_and_print_confirmation(&endpoint, routes::switch_group(&name, "enable"), "Enabled").await
         }
         IamGroupCommand::Attach { name, user, policy, endpoint } => {
-            attach_policy_or_member(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
+            attach_policy_or_join_group(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
         }
         IamGroupCommand::Detach { name, user, policy, endpoint } => {
             outcome::detach_policy_or_leave_group(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
@@ -135,12 +137,16 @@ pub fn run_policy_command(command: PolicyCommand) -> BoxFuture<'static, Result<(
 async fn run_policy_command_unboxed(command: PolicyCommand) -> Result<()> {
     match command {
         PolicyCommand::Set { name, file, endpoint } => {
-            send_and_report(&endpoint, routes::put_policy(&name, &RawBody(read_policy_file(&file)?.into())), "Saved")
-                .await
+            send_and_print_confirmation(
+                &endpoint,
+                routes::put_policy(&name, &RawBody(read_policy_file(&file)?.into())),
+                "Saved",
+            )
+            .await
         }
         PolicyCommand::Remove { name, yes, endpoint } => {
             consent::confirm_policy_removal(&endpoint, &name, yes).await?;
-            send_and_report(&endpoint, routes::remove_policy(&name), "Removed").await
+            send_and_print_confirmation(&endpoint, routes::remove_policy(&name), "Removed").await
         }
         PolicyCommand::List { endpoint } => {
             endpoint.call_and_print(routes::policies(), output::render_policies).await.map(drop)
@@ -150,7 +156,7 @@ async fn run_policy_command_unboxed(command: PolicyCommand) -> Result<()> {
             .await
             .map(drop),
         PolicyCommand::Attach { name, holder, endpoint } => {
-            attach_policy_or_member(&endpoint, holder, Some(name)).await
+            attach_policy_or_join_group(&endpoint, holder, Some(name)).await
         }
         PolicyCommand::Detach { name, holder, endpoint } => {
             outcome::detach_policy_or_leave_group(&endpoint, holder, Some(name)).await
@@ -177,7 +183,7 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
             let new_key = endpoint
                 .call_and_print(call, |new_key| output::render_secret(&new_key.key.access_key, &new_key.secret_key))
                 .await?;
-            outcome::warn_about_key(&endpoint, &new_key.key).await;
+            outcome::warn_if_key_may_be_rejected(&endpoint, &new_key.key).await;
             Ok(())
         }
         KeyCommand::Set { access_key, change: KeyChangeArgs { new_secret: true, .. }, yes, endpoint } => {
@@ -200,11 +206,11 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
                     .transpose()?
                     .or(change.no_policy.then(String::new)),
             };
-            send_and_report(&endpoint, routes::change_key(&access_key, &fields), "Updated").await
+            send_and_print_confirmation(&endpoint, routes::change_key(&access_key, &fields), "Updated").await
         }
         KeyCommand::Info { access_key, endpoint } => {
             let key = endpoint.call_and_print(routes::key(&access_key), output::render_key).await?;
-            outcome::warn_about_key(&endpoint, &key).await;
+            outcome::warn_if_key_may_be_rejected(&endpoint, &key).await;
             Ok(())
         }
         KeyCommand::List { user, endpoint } => {
@@ -219,20 +225,22 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
             Ok(())
         }
         KeyCommand::Disable { access_key, endpoint } => {
-            send_and_report(&endpoint, routes::switch_key(&access_key, "disable"), "Disabled").await
+            send_and_print_confirmation(&endpoint, routes::switch_key(&access_key, "disable"), "Disabled").await
         }
         KeyCommand::Enable { access_key, endpoint } => {
-            send_and_report(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await?;
+            send_and_print_confirmation(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await?;
             if let Ok(key) = endpoint.call(routes::key(&access_key)).await {
-                outcome::warn_about_key(&endpoint, &key).await;
+                outcome::warn_if_key_may_be_rejected(&endpoint, &key).await;
             }
             Ok(())
         }
         KeyCommand::Remove { access_key, yes, endpoint } => {
             consent::confirm_secret_revocation(&endpoint, "removes", &access_key, yes).await?;
-            send_and_report(&endpoint, routes::remove_key(&access_key), "Removed").await
+            send_and_print_confirmation(&endpoint, routes::remove_key(&access_key), "Removed").await
         }
-        KeyCommand::Rotate { replace_lost, endpoint } => rotate_master_key(&endpoint, replace_lost).await,
+        KeyCommand::Rotate { replace_lost, endpoint } => {
+            reseal_secrets_and_print_summary(&endpoint, replace_lost).await
+        }
     }
 }
 
@@ -252,7 +260,7 @@ fn format_rfc3339(at: humantime::Timestamp) -> String {
 }
 
 /// Re-encrypts all stored secrets with the first master key, in batches.
-async fn rotate_master_key(endpoint: &AdminEndpoint, replace_lost: bool) -> Result<()> {
+async fn reseal_secrets_and_print_summary(endpoint: &AdminEndpoint, replace_lost: bool) -> Result<()> {
     let mut sealed = 0;
     let mut idle_batches = 0;
     let last_batch = loop {
@@ -292,14 +300,14 @@ async fn rotate_master_key(endpoint: &AdminEndpoint, replace_lost: bool) -> Resu
 }
 
 /// Sends a change request and prints the confirmation `message`.
-async fn send_and_report(endpoint: &AdminEndpoint, call: AdminCall<()>, message: &str) -> Result<()> {
+async fn send_and_print_confirmation(endpoint: &AdminEndpoint, call: AdminCall<()>, message: &str) -> Result<()> {
     endpoint.call(call).await?;
     print_json_or_text(endpoint, &json!({ "done": true }), || outln!("{message}."));
     Ok(())
 }
 
 /// Attaches `policy` to the user or IAM group. Without a policy, adds the user to the IAM group.
-async fn attach_policy_or_member(
+async fn attach_policy_or_join_group(
     endpoint: &AdminEndpoint,
     holder: UserOrGroupArgs,
     policy: Option<String>,
@@ -311,7 +319,7 @@ async fn attach_policy_or_member(
         Some(policy) => routes::attach(holders, name, &policy),
         None => routes::add_member(&group, &user),
     };
-    send_and_report(endpoint, call, "Attached").await?;
+    send_and_print_confirmation(endpoint, call, "Attached").await?;
     if is_user && endpoint.call(routes::user(&user)).await.is_ok_and(|details| details.user.root) {
         errln!("Warning: the policies of users and groups have no effect on root.");
     }

@@ -85,7 +85,7 @@ async fn warn_if_inherited(endpoint: &AdminEndpoint, user: &UserDetails, policy:
 }
 
 /// Warns if a key is rejected although it is enabled, or would be after a failover. A failed read adds no warning.
-pub(super) async fn warn_about_key(endpoint: &AdminEndpoint, key: &AccessKeyDetails) {
+pub(super) async fn warn_if_key_may_be_rejected(endpoint: &AdminEndpoint, key: &AccessKeyDetails) {
     if output::is_expired(key) {
         errln!("Warning: the key has expired, so it is rejected. Change its expiry with `cairn key set`.");
     }

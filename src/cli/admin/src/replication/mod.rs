@@ -78,7 +78,7 @@ pub struct ReplicationSelectionArgs {
 impl ReplicationSelectionArgs {
     fn into_endpoint_and_scope(mut self) -> Result<(AdminEndpoint, ReplicationScope)> {
         for bucket in &mut self.buckets {
-            self.endpoint.resolve_bucket_argument(bucket)?;
+            self.endpoint.select_alias_and_reduce_to_bucket(bucket)?;
         }
         Ok((
             self.endpoint,
@@ -164,7 +164,7 @@ async fn run_status(selection: ReplicationSelectionArgs) -> Result<()> {
 async fn run_approve(
     ApproveDestinationArgs { mut bucket, destination, mut endpoint }: ApproveDestinationArgs,
 ) -> Result<()> {
-    endpoint.resolve_bucket_argument(&mut bucket)?;
+    endpoint.select_alias_and_reduce_to_bucket(&mut bucket)?;
     let (target, name) = destination.split_once('/').context("give the destination as TARGET/BUCKET")?;
     let approval = DestinationApproval { target: target.to_owned(), destination: name.to_owned() };
     endpoint.call(routes::approve_replication(&bucket, &approval)).await?;
@@ -175,8 +175,8 @@ async fn run_approve(
 async fn run_verify(arguments: VerifyReplicationArgs) -> Result<()> {
     let (endpoint, scope) = arguments.selection.into_endpoint_and_scope()?;
     let mut report = verify::verify_each(&endpoint, &scope).await?;
-    let drift_result = sites::drift::add_to_report(&endpoint, &scope, &arguments.other, &mut report).await;
-    print_and_check_report(&endpoint, report).and(drift_result)
+    let drift_result = sites::drift::fetch_drift_into_report(&endpoint, &scope, &arguments.other, &mut report).await;
+    print_report_and_fail_if_differs(&endpoint, report).and(drift_result)
 }
 
 async fn run_resync(
@@ -184,19 +184,19 @@ async fn run_resync(
 ) -> Result<()> {
     let (endpoint, scope) = selection.into_endpoint_and_scope()?;
     if overwrite_target && !dry_run {
-        sites::guard::check_overwrite(&endpoint, &scope, &other).await?;
+        sites::guard::refuse_overwriting_newer_site(&endpoint, &scope, &other).await?;
     }
     let options = resync::ResyncOptions { dry_run, overwrite_target, stall_timeout: stall_timeout.into() };
-    let report = resync::resync_each(&endpoint, &scope, options, needs_confirmation(yes)).await?;
+    let report = resync::resync_recording_bucket_errors(&endpoint, &scope, options, needs_confirmation(yes)).await?;
     if !dry_run {
-        return print_and_check_report(&endpoint, report);
+        return print_report_and_fail_if_differs(&endpoint, report);
     }
     print_json_or_text(&endpoint, &report, || outln!("Dry run: nothing was changed."));
     report.ensure_complete().map(drop)
 }
 
 /// Prints the rest of a report, and fails unless the sides agree.
-fn print_and_check_report(endpoint: &AdminEndpoint, report: ComparisonReport) -> Result<()> {
+fn print_report_and_fail_if_differs(endpoint: &AdminEndpoint, report: ComparisonReport) -> Result<()> {
     print_json_or_text(endpoint, &report, || {
         report.drift.iter().for_each(|line| outln!("drift    {}", escape_for_terminal(line)));
         report.warnings.iter().for_each(|line| outln!("warning  {}", escape_for_terminal(line)));

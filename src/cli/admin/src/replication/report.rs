@@ -54,12 +54,12 @@ impl ComparisonReport {
     }
 
     /// The differences in which a destination is behind.
-    pub fn missing_or_changed(&self) -> u64 {
+    pub fn missing_or_changed_count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.missing + bucket.changed).sum()
     }
 
     /// The differences in which a destination is ahead.
-    pub fn only_at_target(&self) -> u64 {
+    pub fn target_ahead_count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.extra + bucket.newer).sum()
     }
 

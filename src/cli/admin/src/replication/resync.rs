@@ -6,7 +6,7 @@ use anyhow::Result;
 use cairn_cli_common::confirm::{format_count, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 
-use super::verify::{ComparisonPass, ComparisonReport, ReplicationScope, run_comparison_pass};
+use super::verify::{ComparisonPass, ComparisonReport, ReplicationScope, compare_or_resync_all_buckets};
 use super::wait::{STALL_TIMEOUT, wait_until_sent};
 
 #[derive(Debug, Clone, Copy)]
@@ -32,12 +32,12 @@ pub async fn resync(
     scope: &ReplicationScope,
     options: ResyncOptions,
 ) -> Result<ComparisonReport> {
-    resync_each(endpoint, scope, options, false).await?.ensure_complete()
+    resync_recording_bucket_errors(endpoint, scope, options, false).await?.ensure_complete()
 }
 
 /// Like [`resync`], but keeps the error of each bucket's comparison in the report. If `needs_confirmation` is set, the user
 /// must confirm before anything is overwritten.
-pub(super) async fn resync_each(
+pub(super) async fn resync_recording_bucket_errors(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     options: ResyncOptions,
@@ -46,7 +46,7 @@ pub(super) async fn resync_each(
     let overwrite = options.overwrite_target;
     if options.dry_run || overwrite {
         // Nothing is overwritten until every bucket has been compared, and the effect has been shown.
-        let plan = run_comparison_pass(endpoint, scope, ComparisonPass::Plan { overwrite }).await?;
+        let plan = compare_or_resync_all_buckets(endpoint, scope, ComparisonPass::Plan { overwrite }).await?;
         if options.dry_run || plan.buckets.iter().any(|bucket| bucket.error.is_some()) {
             return Ok(plan);
         }
@@ -58,12 +58,12 @@ pub(super) async fn resync_each(
             ))?;
         }
     }
-    let resend_report = run_comparison_pass(endpoint, scope, ComparisonPass::Resync { overwrite }).await?;
+    let resend_report = compare_or_resync_all_buckets(endpoint, scope, ComparisonPass::Resync { overwrite }).await?;
     if resend_report.buckets.iter().all(|bucket| bucket.error.is_some()) {
         return Ok(resend_report);
     }
     wait_until_sent(endpoint, scope, options.stall_timeout).await?;
-    let mut report = run_comparison_pass(endpoint, scope, ComparisonPass::Verify).await?;
+    let mut report = compare_or_resync_all_buckets(endpoint, scope, ComparisonPass::Verify).await?;
     for before in resend_report.buckets {
         if let Some(after) =
             report.buckets.iter_mut().find(|bucket| bucket.bucket == before.bucket && bucket.name() == before.name())

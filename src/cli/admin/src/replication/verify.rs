@@ -43,15 +43,15 @@ pub async fn verify(endpoint: &AdminEndpoint, scope: &ReplicationScope) -> Resul
 
 /// Like [`verify`], but keeps each bucket's error in the report.
 pub(super) async fn verify_each(endpoint: &AdminEndpoint, scope: &ReplicationScope) -> Result<ComparisonReport> {
-    run_comparison_pass(endpoint, scope, ComparisonPass::Verify).await
+    compare_or_resync_all_buckets(endpoint, scope, ComparisonPass::Verify).await
 }
 
-pub(super) async fn run_comparison_pass(
+pub(super) async fn compare_or_resync_all_buckets(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     pass: ComparisonPass,
 ) -> Result<ComparisonReport> {
-    let queues = wait::wait_until_settled(
+    let queues = wait::wait_until_settled_or_timeout(
         endpoint,
         scope,
         if pass == ComparisonPass::Verify { SETTLE_TIMEOUT } else { Duration::ZERO },
@@ -62,7 +62,7 @@ pub(super) async fn run_comparison_pass(
     for (queue, has_caught_up) in queues {
         let mut bucket = BucketComparison::new(&queue);
         let progress = ProgressBar::new_spinner();
-        let result = compare_bucket(endpoint, &queue, has_caught_up, pass, &mut bucket, &progress).await;
+        let result = compare_or_resync_bucket(endpoint, &queue, has_caught_up, pass, &mut bucket, &progress).await;
         progress.finish_and_clear();
         bucket.error = result.err().map(|error| format!("{}: {}", queue_label(&queue), format_error_chain(&error)));
         if !endpoint.json && bucket.error.is_none() {
@@ -85,7 +85,7 @@ pub(super) async fn run_comparison_pass(
 
 /// Compares one bucket with one destination. If its queue `has_caught_up`, whatever is queued now was written after the
 /// command began, and is no difference.
-async fn compare_bucket(
+async fn compare_or_resync_bucket(
     endpoint: &AdminEndpoint,
     queue: &ReplicationQueue,
     has_caught_up: bool,
@@ -96,7 +96,7 @@ async fn compare_bucket(
     let mut step =
         ComparisonStep { target: queue.target.clone(), destination: queue.destination.clone(), cursor: None };
     loop {
-        let mut page = fetch_comparison_page(endpoint, &queue.bucket, &step, pass).await?;
+        let mut page = compare_or_resync_page(endpoint, &queue.bucket, &step, pass).await?;
         let is_in_flight = |remedy| has_caught_up && remedy == DivergenceRemedy::Wait;
         page.in_flight += page.differences.extract_if(.., |difference| is_in_flight(difference.remedy)).count() as u64;
         if !endpoint.json && !matches!(pass, ComparisonPass::Resync { .. }) {
@@ -118,7 +118,7 @@ async fn compare_bucket(
     }
 }
 
-async fn fetch_comparison_page(
+async fn compare_or_resync_page(
     endpoint: &AdminEndpoint,
     bucket: &str,
     step: &ComparisonStep,

@@ -66,7 +66,7 @@ pub async fn wait_until_sent(
 }
 
 /// Waits at most `timeout` for the queues that are being sent. Returns each queue, and whether it has caught up.
-pub(super) async fn wait_until_settled(
+pub(super) async fn wait_until_settled_or_timeout(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     timeout: Duration,

@@ -99,7 +99,7 @@ async fn follow_trace(
         received.extend_from_slice(&bytes.with_context(|| format!("the connection to {url} was lost"))?);
         let complete_len = received.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         for line in String::from_utf8_lossy(&received[..complete_len]).lines() {
-            output.handle_line(line)?;
+            output.queue_line_or_count_lost(line)?;
         }
         received.drain(..complete_len);
         ensure!(received.len() <= MAX_LINE_LEN, "the response is not a trace: is {url} a Cairn gateway?");
@@ -116,7 +116,7 @@ struct TraceOutput {
 
 impl TraceOutput {
     /// Handles one line from the gateway, and fails if it ends the trace.
-    fn handle_line(&mut self, line: &str) -> Result<()> {
+    fn queue_line_or_count_lost(&mut self, line: &str) -> Result<()> {
         let parsed = (!line.is_empty()).then(|| serde_json::from_str(line)).transpose();
         let text =
             match parsed.context("the response is not a trace: is the endpoint a gateway of a compatible release?")? {
@@ -169,14 +169,20 @@ mod tests {
         let (lines, mut queue) = mpsc::channel(OUTPUT_QUEUE_LEN);
         let mut output = TraceOutput { lines, is_json: true, lost: 0 };
         let request = serde_json::to_string(&TraceLine::Request { request: Box::default() }).unwrap();
-        (0..OUTPUT_QUEUE_LEN + 3).for_each(|_| output.handle_line(&request).unwrap());
-        output.handle_line(r#"{"type":"lost","count":4}"#).unwrap();
+        (0..OUTPUT_QUEUE_LEN + 3).for_each(|_| output.queue_line_or_count_lost(&request).unwrap());
+        output.queue_line_or_count_lost(r#"{"type":"lost","count":4}"#).unwrap();
         let mut printed = Vec::new();
         assert_eq!(queue.recv_many(&mut printed, 2 * OUTPUT_QUEUE_LEN).await, OUTPUT_QUEUE_LEN);
-        output.handle_line("").unwrap();
-        output.handle_line(&request).unwrap();
+        output.queue_line_or_count_lost("").unwrap();
+        output.queue_line_or_count_lost(&request).unwrap();
         assert_eq!(queue.try_recv().unwrap(), "{\"type\":\"lost\",\"count\":7}\n");
         assert_eq!(queue.try_recv().unwrap(), request + "\n");
-        assert!(output.handle_line(r#"{"type":"end","reason":"why"}"#).unwrap_err().to_string().ends_with("why"));
+        assert!(
+            output
+                .queue_line_or_count_lost(r#"{"type":"end","reason":"why"}"#)
+                .unwrap_err()
+                .to_string()
+                .ends_with("why")
+        );
     }
 }

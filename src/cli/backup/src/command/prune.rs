@@ -107,7 +107,7 @@ async fn plan_prune(repository: &Repository, arguments: &PruneArgs) -> Result<(V
     let mut keep_flags = retention.decide_which_to_keep(&backups, now_ms());
     for cluster in indexes.iter().map(|index| &index.cluster).collect::<BTreeSet<_>>() {
         let cluster_backups = indexes.iter().zip(&mut keep_flags).filter(|(index, _)| index.cluster == *cluster);
-        keep_good_backups(repository, &retention, cluster_backups.collect()).await?;
+        verify_and_keep_intact_backups(repository, &retention, cluster_backups.collect()).await?;
     }
     let mut to_keep = Vec::new();
     for (index, mut keep) in indexes.into_iter().zip(keep_flags) {
@@ -147,7 +147,7 @@ fn explain_hold(RestoreHold { cluster, .. }: &RestoreHold) -> String {
 
 /// Takes one cluster's backups, oldest first, with whether to keep each. Checks the newest, and keeps older ones in
 /// addition to those that are damaged or partial.
-async fn keep_good_backups(
+async fn verify_and_keep_intact_backups(
     repository: &Repository,
     retention: &BackupRetention,
     mut backups: Vec<(&BackupIndex, &mut bool)>,

@@ -36,7 +36,7 @@ impl BackupDamage {
     /// The repository cannot be read, or lacks the root group, without which no bucket can be found.
     pub async fn check_backup(repository: &Repository, index: &BackupIndex, depth: CheckDepth) -> Result<Self> {
         let mut damage = Self::default();
-        let mut needed = damage.check_metadata(repository, index).await?;
+        let mut needed = damage.collect_chunks_and_lost_groups(repository, index).await?;
         if let Some(fault) = damage.lost_groups.get(&ROOT_GROUP) {
             bail!(
                 "backup {} has lost its list of users and buckets: {fault}; choose another backup with --backup",
@@ -46,7 +46,7 @@ impl BackupDamage {
         let mut inventory = repository.list_stored_chunks().await?;
         let progress = ByteProgress::new("Checking chunks", Some(index.chunk_bytes));
         let chunks = stream::iter(needed.compare_with(&mut inventory)?)
-            .map(|chunk| repository.read_chunk_if_deep_check(chunk, depth));
+            .map(|chunk| repository.verify_chunk_if_deep_check(chunk, depth));
         let mut chunks = chunks.buffer_unordered(CONCURRENT_CHUNK_CHECKS);
         while let Some(chunk) = chunks.try_next().await? {
             progress.add_bytes(chunk.entry.len.into());
@@ -60,7 +60,11 @@ impl BackupDamage {
         Ok(damage)
     }
 
-    async fn check_metadata(&mut self, repository: &Repository, index: &BackupIndex) -> Result<NeededChunkSet> {
+    async fn collect_chunks_and_lost_groups(
+        &mut self,
+        repository: &Repository,
+        index: &BackupIndex,
+    ) -> Result<NeededChunkSet> {
         let mut needed = NeededChunkSet::default();
         let progress = ByteProgress::new("Checking metadata", Some(index.metadata_bytes()));
         for group in index.groups.iter().map(|group| group.group) {

@@ -81,7 +81,7 @@ pub(super) struct LossSearch<'a> {
 impl LossSearch<'_> {
     pub async fn run(mut self) -> Result<()> {
         self.search_versions().await?;
-        self.search_uploads().await?;
+        self.report_damaged_upload_parts().await?;
         self.search_history().await
     }
 
@@ -93,13 +93,13 @@ impl LossSearch<'_> {
                 let place =
                     if is_latest { LossKind::Object } else { LossKind::Version { version_id: s3_version_id(&record) } };
                 self.report_if_faulty(&key, &record.body, record.size, place)?;
-                self.search_annotations(&key, &record)?;
+                self.report_damaged_annotations(&key, &record)?;
             }
         }
         Ok(())
     }
 
-    fn search_annotations(&mut self, key: &str, record: &VersionRecord) -> Result<()> {
+    fn report_damaged_annotations(&mut self, key: &str, record: &VersionRecord) -> Result<()> {
         let mut next = Some(String::new());
         while let Some(after) = next.take() {
             let query = queries::Annotations {
@@ -121,7 +121,7 @@ impl LossSearch<'_> {
         Ok(())
     }
 
-    async fn search_uploads(&mut self) -> Result<()> {
+    async fn report_damaged_upload_parts(&mut self) -> Result<()> {
         let bucket = self.bucket.id;
         let mut next = Some((ListFrom::Start, None));
         while let Some((from, after_upload)) = next.take() {

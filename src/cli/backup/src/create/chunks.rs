@@ -27,7 +27,7 @@ pub(super) struct BackupChunkTotals {
 }
 
 /// Stores every needed chunk that fails a check of the given depth.
-pub(super) async fn copy_missing(
+pub(super) async fn copy_missing_or_damaged(
     session: &BackupSessionClient,
     repository: &Repository,
     mut needed: NeededChunkSet,
@@ -49,7 +49,7 @@ pub(super) async fn copy_missing(
     let pending = needed.compare_with(&mut inventory)?.filter(|chunk| chunk.as_ref().map_or(true, is_pending));
     let mut results = stream::iter(pending)
         .map(|chunk| async move {
-            let chunk = repository.read_chunk_if_deep_check(chunk, depth).await?;
+            let chunk = repository.verify_chunk_if_deep_check(chunk, depth).await?;
             let is_stored = chunk.fault.is_none() || copy_chunk(session, repository, &chunk).await?;
             anyhow::Ok((chunk, is_stored))
         })

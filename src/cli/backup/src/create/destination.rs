@@ -41,21 +41,21 @@ impl DestinationRepository {
             );
         }
         let location = RepositoryLocation::read_key_and_header(place, options).await?;
-        ensure_other_cluster(&location, endpoint).await?;
+        reject_backup_into_same_cluster(&location, endpoint).await?;
         let address = location.address()?;
         let is_new = !location.has_repository();
         let id = blake3::hash(address.as_bytes()).to_string();
         if is_new && !arguments.init {
-            ensure_never_used(&address, &id, endpoint, place).await?;
+            reject_vanished_repository(&address, &id, endpoint, place).await?;
         }
         if let Some(alias_warning) = place.unknown_alias_warning() {
             errln!("warning: {alias_warning}");
         }
-        Ok(Self { repository: location.open_or_create().await?, address, id, is_new })
+        Ok(Self { repository: location.open_or_create_and_fix_header().await?, address, id, is_new })
     }
 }
 
-async fn ensure_other_cluster(location: &RepositoryLocation<'_>, endpoint: &AdminEndpoint) -> Result<()> {
+async fn reject_backup_into_same_cluster(location: &RepositoryLocation<'_>, endpoint: &AdminEndpoint) -> Result<()> {
     let Some(cluster) = location.fetch_hosting_cluster_id().await? else { return Ok(()) };
     let status = retry_transient(first_request_status, || endpoint.call(routes::status()))
         .await
@@ -68,7 +68,7 @@ async fn ensure_other_cluster(location: &RepositoryLocation<'_>, endpoint: &Admi
     Ok(())
 }
 
-async fn ensure_never_used(
+async fn reject_vanished_repository(
     address: &str,
     id: &str,
     endpoint: &AdminEndpoint,

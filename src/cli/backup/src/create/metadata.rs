@@ -82,7 +82,7 @@ impl MetadataExporter<'_> {
             for entry in scanner.verify_frame_and_list_chunks(&frame).with_context(error_context)? {
                 referenced.push(&[&entry.hash, &entry.len.to_be_bytes()])?;
             }
-            self.keys.lock().add_frame(&frame).with_context(error_context)?;
+            self.keys.lock().add_keys_from_frame(&frame).with_context(error_context)?;
             self.enqueue_parts(frames.push_and_take_parts(&frame)?).await?;
             self.progress.add_bytes(frame.len() as u64);
         }

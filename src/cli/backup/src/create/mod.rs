@@ -56,7 +56,7 @@ pub(crate) async fn create_backup(
             .await
             .context(INTERRUPTED_MESSAGE)
             .and_then(|result| result);
-        session.end_session(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
+        session.end_and_record_backup(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
         let error = match result {
             Err(error) if needs_new_session(&error) => error,
             result => return result,
@@ -84,9 +84,9 @@ async fn write_backup(
     let CopiedMetadata { groups, needed, keys } =
         metadata::copy_all_groups(session, repository, &name, workers).await?;
     let depth = if arguments.repair { CheckDepth::Data } else { CheckDepth::Presence };
-    let (totals, copied) = chunks::copy_missing(session, repository, needed, depth, workers).await?;
-    repository.sync_contents(&name).await?;
-    session.ensure_still_held().await?;
+    let (totals, copied) = chunks::copy_missing_or_damaged(session, repository, needed, depth, workers).await?;
+    repository.sync_dirs_and_repair_header(&name).await?;
+    session.renew_or_fail_if_lapsed().await?;
     lock.verify_and_extend().await?;
     let index = BackupIndex {
         name,

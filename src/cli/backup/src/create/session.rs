@@ -96,7 +96,7 @@ impl BackupSessionClient {
     }
 
     /// Fails unless the session has been held without interruption.
-    pub async fn ensure_still_held(&self) -> Result<()> {
+    pub async fn renew_or_fail_if_lapsed(&self) -> Result<()> {
         renew_session(&self.endpoint, &self.description.id).await
     }
 
@@ -125,7 +125,7 @@ impl BackupSessionClient {
     }
 
     /// Ends the session, and records the backup and its destination if it was stored. Otherwise the session would lapse.
-    pub async fn end_session(self, stored_index: Option<&BackupIndex>, destination: &str) {
+    pub async fn end_and_record_backup(self, stored_index: Option<&BackupIndex>, destination: &str) {
         let call = routes::end_backup(&self.description.id);
         let Some(index) = stored_index else {
             // The failure that ended the backup is the one to report.

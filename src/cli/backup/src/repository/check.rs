@@ -65,7 +65,7 @@ impl BackupCheckReport {
     }
 
     /// Reads a series up to its end or its first fault.
-    async fn read_until_fault<T>(
+    async fn read_and_record_first_fault<T>(
         &mut self,
         mut items: BoxStream<'static, Result<T>>,
         mut on_item: impl FnMut(T) -> Result<()>,
@@ -133,9 +133,9 @@ impl Repository {
                     progress.add_bytes(frame.len() as u64);
                     Ok(())
                 };
-                report.read_until_fault(self.stream_frames(index, group.group), record_progress).await?;
+                report.read_and_record_first_fault(self.stream_frames(index, group.group), record_progress).await?;
                 report
-                    .read_until_fault(self.stream_chunk_entries(index, group.group), |entry| {
+                    .read_and_record_first_fault(self.stream_chunk_entries(index, group.group), |entry| {
                         needed.add(self, &entry, owner)
                     })
                     .await?;
@@ -148,7 +148,7 @@ impl Repository {
             let mut scratch_report = BackupCheckReport::default();
             for group in &index.groups {
                 scratch_report
-                    .read_until_fault(self.stream_chunk_entries(index, group.group), |entry| {
+                    .read_and_record_first_fault(self.stream_chunk_entries(index, group.group), |entry| {
                         needed.add(self, &entry, owner)
                     })
                     .await?;
@@ -167,7 +167,7 @@ impl Repository {
         let total = relevant.map(|chunk| Ok(u64::from(chunk?.entry.len))).sum::<Result<_>>()?;
         let progress = ByteProgress::new("Checking chunks", Some(total));
         let mut chunks = stream::iter(needed.compare_with(&mut inventory)?.filter(is_relevant))
-            .map(|chunk| self.read_chunk_if_deep_check(chunk, depth))
+            .map(|chunk| self.verify_chunk_if_deep_check(chunk, depth))
             .buffer_unordered(PARALLEL_REQUESTS)
             .boxed();
         while let Some(NeededChunk { entry, owners, fault }) = chunks.try_next().await? {
@@ -183,7 +183,7 @@ impl Repository {
     }
 
     /// With [`CheckDepth::Data`], reads a chunk that appears to be present, and records its fault if it has one.
-    pub(crate) async fn read_chunk_if_deep_check(
+    pub(crate) async fn verify_chunk_if_deep_check(
         &self,
         chunk: Result<NeededChunk>,
         depth: CheckDepth,

@@ -146,7 +146,7 @@ impl Repository {
     }
 
     /// Makes the chunks and the metadata of a backup durable. That includes chunks that an interrupted run wrote.
-    pub(crate) async fn sync_contents(&self, name: &str) -> Result<()> {
+    pub(crate) async fn sync_dirs_and_repair_header(&self, name: &str) -> Result<()> {
         let mut directories = self.list_subdirectories(layout::CHUNKS_DIR).await?;
         directories.extend(self.list_subdirectories(layout::BLOCKS_DIR).await?);
         directories.push(layout::BLOCKS_DIR.to_owned());
@@ -159,7 +159,7 @@ impl Repository {
         self.header.repair_copies(&self.medium).await
     }
 
-    /// Completes a backup. Call [`Self::sync_contents`] first.
+    /// Completes a backup. Call [`Self::sync_dirs_and_repair_header`] first.
     pub(crate) async fn write_index(&self, index: &BackupIndex) -> Result<()> {
         let bytes = serde_json::to_vec(&VersionedIndex { version: index.format_version(), backup: index })?;
         self.write_encrypted(layout::index_path(&index.name), bytes).await?;

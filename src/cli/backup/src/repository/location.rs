@@ -59,7 +59,7 @@ impl<'a> RepositoryLocation<'a> {
     }
 
     /// Like [`Self::open`], but starts a repository if the location is empty.
-    pub async fn open_or_create(mut self) -> Result<Repository> {
+    pub async fn open_or_create_and_fix_header(mut self) -> Result<Repository> {
         if self.header.is_none() {
             self.header = Some(RepositoryHeader::create(&self.medium, &self.secret).await?);
         }

@@ -108,7 +108,7 @@ impl Repository {
             }
             Err(error) => return Err(error.context(format!("cannot lock {self}"))),
         }
-        let conflict_check = self.check_other_locks(purpose, &held.name, &machine).await;
+        let conflict_check = self.reap_locks_and_reject_conflicts(purpose, &held.name, &machine).await;
         let refresh_task = AbortOnDropHandle::new(tokio::spawn(held.clone().refresh_periodically()));
         let lock = RepositoryLock { held: Some((held, refresh_task)) };
         if let Err(error) = conflict_check {
@@ -119,7 +119,7 @@ impl Repository {
     }
 
     /// Removes abandoned locks, and fails if a live one excludes `purpose`.
-    async fn check_other_locks(&self, purpose: LockPurpose, own_name: &str, machine: &str) -> Result<()> {
+    async fn reap_locks_and_reject_conflicts(&self, purpose: LockPurpose, own_name: &str, machine: &str) -> Result<()> {
         let locks: Vec<MediumEntry> = self.medium.list(LOCKS_DIR).try_collect().await?;
         let own_entry = locks.iter().find(|lock| lock.name == own_name);
         let now_ms =

@@ -32,7 +32,7 @@ impl NeededKeys {
         self.master.iter().filter(|id| !given_ids.contains(id)).cloned().collect()
     }
 
-    pub(crate) fn add_frame(&mut self, frame: &[u8]) -> Result<()> {
+    pub(crate) fn add_keys_from_frame(&mut self, frame: &[u8]) -> Result<()> {
         for secret in list_frame_secrets(frame)? {
             match secret {
                 StoredSecret::SecretKey(stored) => self.master.extend(secret_sealing_key_id(&stored)),
@@ -70,7 +70,7 @@ impl Repository {
         for group in &index.groups {
             let mut frames = self.stream_frames(index, group.group);
             while let Some(frame) = frames.try_next().await? {
-                keys.add_frame(&frame)?;
+                keys.add_keys_from_frame(&frame)?;
             }
         }
         keys.without_portable_key(index.portable_key())

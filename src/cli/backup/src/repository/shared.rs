@@ -162,7 +162,7 @@ impl Repository {
             return items;
         }
         let repository = self.clone();
-        let parity_sets = items.map_ok(move |item| repository.clone().read_parity_set(item)).try_buffered(2);
+        let parity_sets = items.map_ok(move |item| repository.clone().read_or_rebuild_frames(item)).try_buffered(2);
         parity_sets.map_ok(|frames| stream::iter(frames).map(anyhow::Ok)).try_flatten().boxed()
     }
 
@@ -196,7 +196,7 @@ impl Repository {
     }
 
     /// Returns the frames of a parity set. Reads the parity even if it is not needed, so that its loss is noticed.
-    async fn read_parity_set(self, item: Bytes) -> Result<Vec<Bytes>> {
+    async fn read_or_rebuild_frames(self, item: Bytes) -> Result<Vec<Bytes>> {
         let parity_set = ParitySet::decode(&item)?;
         let reads: Vec<_> =
             parity_set.block_hashes().iter().map(|hash| self.clone().read_part(self.block_name(hash))).collect();

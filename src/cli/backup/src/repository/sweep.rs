@@ -51,7 +51,7 @@ impl Repository {
         let progress = ByteProgress::new("Pruning", None);
         if let Some(lock) = lock {
             lock.verify_and_extend().await?;
-            self.tally_and_delete_if_locked(
+            self.tally_and_delete_unless_dry_run(
                 to_delete.iter().map(|name| Ok((layout::index_path(name), 0))),
                 Some(lock),
                 &progress,
@@ -63,13 +63,13 @@ impl Repository {
         let unused = inventory
             .unused_objects(&mut used)?
             .map(|chunk| chunk.map(|(name, size)| (layout::chunk_path(&name), size)));
-        let (chunks, mut bytes) = self.tally_and_delete_if_locked(unused, lock, &progress).await?;
+        let (chunks, mut bytes) = self.tally_and_delete_unless_dry_run(unused, lock, &progress).await?;
         if let Some(mut used) = used_blocks {
             let mut blocks = self.list_hashed_objects(BLOCKS_DIR).await?;
             let unused = blocks
                 .unused_objects(&mut used)?
                 .map(|block| block.map(|(name, size)| (layout::hashed_path(BLOCKS_DIR, &name), size)));
-            bytes = bytes.saturating_add(self.tally_and_delete_if_locked(unused, lock, &progress).await?.1);
+            bytes = bytes.saturating_add(self.tally_and_delete_unless_dry_run(unused, lock, &progress).await?.1);
         }
 
         let mut backups: Vec<_> = self.medium.list(METADATA_DIR).map_ok(|entry| entry.name).try_collect().await?;
@@ -79,7 +79,7 @@ impl Repository {
             let files = entries.into_iter().filter(|entry| !entry.is_directory);
             let files = files.filter(|entry| directory != TEMP_DIR || super::medium::is_temporary(&entry.name));
             let files = files.map(|entry| Ok((format!("{directory}/{}", entry.name), entry.size)));
-            bytes = bytes.saturating_add(self.tally_and_delete_if_locked(files, lock, &progress).await?.1);
+            bytes = bytes.saturating_add(self.tally_and_delete_unless_dry_run(files, lock, &progress).await?.1);
             if lock.is_some() {
                 self.medium.remove_if_empty(&directory);
             }
@@ -88,7 +88,7 @@ impl Repository {
     }
 
     /// Deletes objects, given by name and size, if there is a lock. Returns their number and total size.
-    async fn tally_and_delete_if_locked(
+    async fn tally_and_delete_unless_dry_run(
         &self,
         objects: impl Iterator<Item = Result<(String, u64)>>,
         lock: Option<&RepositoryLock>,

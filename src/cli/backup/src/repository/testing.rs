@@ -41,7 +41,8 @@ impl RepositoryFixture {
         let options =
             RepositoryOptions { key_file: Some(key_file), s3_endpoint: None, s3_region: String::new(), s3_ca: None };
         let place = crate::place::RepositoryAddress::Directory(root.to_str().unwrap());
-        let repository = RepositoryLocation::read_key_and_header(place, &options).await?.open_or_create().await?;
+        let repository =
+            RepositoryLocation::read_key_and_header(place, &options).await?.open_or_create_and_fix_header().await?;
         Ok(Self { directory, repository })
     }
 
@@ -91,7 +92,7 @@ impl RepositoryFixture {
             keys: None,
             portable_key: PortableKeyBytes(vec![1, 2, 3]),
         };
-        self.repository.sync_contents(&index.name).await.unwrap();
+        self.repository.sync_dirs_and_repair_header(&index.name).await.unwrap();
         self.repository.write_index(&index).await.unwrap();
         index
     }

@@ -108,7 +108,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
         confirmed_spool = Some(spool);
     }
     let dry_run = session.options.dry_run;
-    let is_removed = !dry_run && try_delete_bucket(&bucket, args.force).await.context(name.clone())?;
+    let is_removed = !dry_run && delete_bucket_if_empty(&bucket, args.force).await.context(name.clone())?;
     let flags = &bucket.store.command_flags;
     let rewind = |time| format!("cairn rewind s3://{} --to {}{flags}", bucket.bucket, format_time(time));
     let mut first_attempt_at = None;
@@ -119,7 +119,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
             let next_second =
                 NextServerSecond::from_overview(&history).context("the server reported an invalid time")?;
             next_second.wait().await;
-            attempt = RemovalAttempt::open_locked_record(&bucket, next_second.time);
+            attempt = RemovalAttempt::record_or_resume(&bucket, next_second.time);
             let oldest = history.oldest.and_then(|time| humantime::parse_rfc3339(&time).ok());
             first_attempt_at = attempt
                 .as_ref()
@@ -144,7 +144,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
         let undelete = format!(
             "cairn bucket undelete {}{}{flags}",
             bucket.bucket,
-            undelete_id_flag(&bucket).await.unwrap_or_default()
+            fetch_undelete_id_flag(&bucket).await.unwrap_or_default()
         );
         // The server cannot tell that attempts belong together, if a pause or writes lie between them.
         let rewind_suffix =
@@ -155,7 +155,7 @@ pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
 }
 
 /// Returns the flag that tells the bucket that was just deleted from earlier and later ones of its name.
-async fn undelete_id_flag(bucket: &RemoteObject) -> Option<String> {
+async fn fetch_undelete_id_flag(bucket: &RemoteObject) -> Option<String> {
     let page =
         bucket.store.call_history_api(routes::deleted_buckets().with_query("bucket", &bucket.bucket)).await.ok()?;
     let newest =
@@ -165,7 +165,7 @@ async fn undelete_id_flag(bucket: &RemoteObject) -> Option<String> {
 
 /// Deletes the bucket if it is empty. With `force`, returns false if only its contents prevent that, which shows
 /// before any object is removed that the caller may delete the bucket.
-async fn try_delete_bucket(bucket: &RemoteObject, force: bool) -> Result<bool> {
+async fn delete_bucket_if_empty(bucket: &RemoteObject, force: bool) -> Result<bool> {
     match bucket.delete_bucket().await {
         Err(error) if force && has_error_code(&error, "BucketNotEmpty") && !mentions_snapshots(&error.to_string()) => {
             Ok(false)
@@ -194,7 +194,7 @@ fn list_entries_and_uploads<'a>(
 async fn ensure_contents_removable(session: &ClientSession, bucket: &RemoteObject, list_kind: ListKind) -> Result<()> {
     let uploads = bucket.list_page(ListKind::Uploads, true, ClientListCursor::default()).await;
     uploads.with_context(|| format!("cannot list the uploads of {bucket}, so nothing was removed"))?;
-    let has_lock = list_kind == ListKind::Versions && bucket.has_object_lock().await;
+    let has_lock = list_kind == ListKind::Versions && bucket.probe_bucket_has_object_lock().await;
     if !has_lock && session.options.names_key.is_none() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 
 use super::preview::EntryTotals;
-use super::{check_no_overlap, folders_overlap, for_each_parallel};
+use super::{check_no_overlap, probe_remote_folders_overlap, run_parallel_reporting_errors};
 use crate::filter::NameFilter;
 use crate::listing::{EntrySelection, SelectionQuery, SelectionShape, none_if_empty, select_entries};
 use crate::place::ClientPath;
@@ -81,7 +81,9 @@ pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Resul
         let may_be_overwritten =
             folder.path().strip_prefix(target.path()).is_some_and(|below| is_deep || below.is_empty());
         ensure!(
-            !(sources.len() > 1 && may_be_overwritten && folders_overlap(session, folder, &target).await?),
+            !(sources.len() > 1
+                && may_be_overwritten
+                && probe_remote_folders_overlap(session, folder, &target).await?),
             "{source} is already in {target}, where another source could overwrite it; copy it separately"
         );
     }
@@ -102,7 +104,7 @@ pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Resul
         session.out.get_or_show_progress_bar().inc_length(job.entry.size);
         Ok(job)
     });
-    for_each_parallel(session, jobs.boxed_local(), &|job| {
+    run_parallel_reporting_errors(session, jobs.boxed_local(), &|job| {
         async move { transfer.copy_or_move_entry(&job, is_move).await }.boxed_local()
     })
     .await?;

@@ -29,32 +29,34 @@ pub async fn run(session: &ClientSession, args: MirrorArgs) -> Result<()> {
     let comparison = FolderComparison::for_copying(session, &args.sync).await?;
     let confirms_first = session.needs_confirmation() && !args.interactive;
     let confirmed_spool =
-        if confirms_first { Some(Box::pin(confirm_before_copying(&comparison, &args)).await?) } else { None };
+        if confirms_first { Some(Box::pin(confirm_removals_before_copying(&comparison, &args)).await?) } else { None };
     if args.watch {
         return mirror_continuously(session, &comparison, &args).await;
     }
-    let Some(target_only) = comparison.copy_changed(&args.sync.folders, TargetOnlyPolicy::Remove, None).await? else {
+    let Some(target_only) =
+        comparison.copy_changed_and_spool_extras(&args.sync.folders, TargetOnlyPolicy::Remove, None).await?
+    else {
         return Ok(());
     };
     if let Some(confirmed_spool) = confirmed_spool {
-        return comparison.remove_from_target(comparison.recheck_removable(&confirmed_spool)?).await;
+        return comparison.remove_unchanged_from_target(comparison.recheck_removable(&confirmed_spool)?).await;
     }
     if !args.interactive || session.options.dry_run {
-        return comparison.remove_from_target(comparison.removable_entries(&target_only)?).await;
+        return comparison.remove_unchanged_from_target(comparison.removable_entries(&target_only)?).await;
     }
     let Some(confirmed_spool) = confirm_removals(session, &comparison, &target_only).await? else { return Ok(()) };
-    comparison.remove_from_target(comparison.recheck_removable(&confirmed_spool)?).await
+    comparison.remove_unchanged_from_target(comparison.recheck_removable(&confirmed_spool)?).await
 }
 
 /// Asks before the first copy if anything would be removed. Returns the entries that may be removed.
-async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &MirrorArgs) -> Result<EntrySpool> {
+async fn confirm_removals_before_copying(comparison: &FolderComparison<'_>, args: &MirrorArgs) -> Result<EntrySpool> {
     let mut preview = RemovalPreview::new()?;
     let mut new_count = 0_u64;
     let mut common_count = 0_u64;
     let target_only = comparison.list_and_pair_entries(&args.sync.folders).await?.try_filter_map(|pair| {
         match pair {
             EntryPair::TargetOnly(entry) => {
-                return future::ok(comparison.is_absent_from_source(&entry.name).then_some(entry));
+                return future::ok(comparison.is_absent_if_source_is_local(&entry.name).then_some(entry));
             }
             EntryPair::SourceOnly(_) => new_count += 1,
             EntryPair::Both(..) => common_count += 1,
@@ -151,9 +153,9 @@ async fn mirror_continuously(
             out.print_error_and_set_status(&error);
         }
         if out.has_failed() {
-            watcher.mirrored.get_mut().keep_previous_pass();
+            watcher.mirrored.get_mut().carry_over_previous_pass();
         }
-        session.abort_uploads_and_warn().await;
+        session.abort_uploads_and_warn_of_skips().await;
         match (std::mem::replace(&mut was_failing, out.has_failed()), out.has_failed()) {
             (false, true) => out.warn(&format!("still watching; trying again every {}", args.interval)),
             (true, false) => out.warn("mirroring works again"),
@@ -185,15 +187,16 @@ impl MirrorWatcher<'_> {
         let started_at = Instant::now();
         let delay = *self.args.remove_after;
         let mut unmounted = self.find_and_warn_unmounted()?;
-        let target_only =
-            comparison.copy_changed(&self.args.sync.folders, TargetOnlyPolicy::Remove, Some(&self.mirrored)).await?;
+        let target_only = comparison
+            .copy_changed_and_spool_extras(&self.args.sync.folders, TargetOnlyPolicy::Remove, Some(&self.mirrored))
+            .await?;
         unmounted.extend(self.find_and_warn_unmounted()?);
         let Some(target_only) = target_only else { return Ok(()) };
         let due = comparison.removable_entries(&target_only)?.try_filter(|entry| {
             let is_hidden = unmounted.iter().any(|folder| Path::new(&entry.name).starts_with(folder));
             future::ready(!is_hidden && self.absences.record_and_check_due(&entry.name, started_at, delay))
         });
-        comparison.remove_from_target(due.boxed_local()).await
+        comparison.remove_unchanged_from_target(due.boxed_local()).await
     }
 
     /// Returns the folders of a local source that are no longer mounted.

@@ -22,7 +22,7 @@ use crate::error::{StoreErrorResponse, StoreUnreachable};
 use crate::listing::{SelectionQuery, list_folder};
 use crate::place::ClientPath;
 use crate::session::ClientSession;
-use crate::transfer::is_same_bucket;
+use crate::transfer::probe_is_same_bucket;
 
 /// Maximum number of entries that a listing may run ahead of their processing. Reading ahead lets the progress bar
 /// estimate the total.
@@ -30,7 +30,7 @@ const LISTING_READ_AHEAD: usize = 10_000;
 
 /// Runs `work` on the items, `--parallel` at a time. Reports errors and continues, unless an error would affect all
 /// items.
-async fn for_each_parallel<'a, T>(
+async fn run_parallel_reporting_errors<'a, T>(
     session: &ClientSession,
     mut items: LocalBoxStream<'_, Result<T>>,
     work: &dyn Fn(T) -> LocalBoxFuture<'a, Result<()>>,
@@ -64,7 +64,11 @@ async fn for_each_parallel<'a, T>(
 }
 
 /// Returns whether two remote folders are the same, or one contains the other. False if either is local.
-async fn folders_overlap(session: &ClientSession, source: &ClientPath, target: &ClientPath) -> Result<bool> {
+async fn probe_remote_folders_overlap(
+    session: &ClientSession,
+    source: &ClientPath,
+    target: &ClientPath,
+) -> Result<bool> {
     let (ClientPath::Remote(from), ClientPath::Remote(to)) = (source, target) else { return Ok(false) };
     if from.bucket != to.bucket || !(from.key.starts_with(&to.key) || to.key.starts_with(&from.key)) {
         return Ok(false);
@@ -76,7 +80,7 @@ async fn folders_overlap(session: &ClientSession, source: &ClientPath, target: &
         .try_next()
         .await?;
     let Some(first) = first.map(|first| first.to_object_in(from)) else { return Ok(false) };
-    is_same_bucket(&first, &Box::pin(first.head()).await?, to).await
+    probe_is_same_bucket(&first, &Box::pin(first.head()).await?, to).await
 }
 
 /// Checks that the source folder and the target folder do not overlap.
@@ -89,7 +93,7 @@ async fn check_no_overlap(session: &ClientSession, source: &ClientPath, target: 
     let remote_pair = source.as_remote().zip(target.as_remote());
     let is_replica =
         remote_pair.is_some_and(|(from, to)| from.key == to.key && from.store.endpoint != to.store.endpoint);
-    let is_disjoint = is_replica || !folders_overlap(session, source, target).await?;
+    let is_disjoint = is_replica || !probe_remote_folders_overlap(session, source, target).await?;
     ensure!(
         is_disjoint,
         "{source} and {target} overlap; choose a target that neither contains the source nor is inside it"

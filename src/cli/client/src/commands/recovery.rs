@@ -105,7 +105,7 @@ pub fn undo_command_line(session: &ClientSession, path: &RemoteObject) -> String
     let file = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
     let flags = [
         // A variable may have selected the store for this command only.
-        ("endpoint", path.store.url_without_alias()),
+        ("endpoint", path.store.url_unless_alias_or_aws()),
         ("profile", options.profile.clone()),
         ("region", options.region.clone()),
         ("ca", file(&options.ca)),
@@ -127,12 +127,12 @@ pub struct RemovalAttempt {
 
 impl RemovalAttempt {
     /// Returns `None` if the record cannot be written, or another process holds it.
-    pub fn open_locked_record(path: &RemoteObject, now: SystemTime) -> Option<Self> {
+    pub fn record_or_resume(path: &RemoteObject, now: SystemTime) -> Option<Self> {
         let directory = local::cairn_xdg_directory("XDG_STATE_HOME", ".local/state")?.join("removals");
         local::create_private_dir(&directory).ok()?;
         let name = json!([path.store.endpoint, path.bucket, path.stored_key().ok()?]).to_string();
         let file = directory.join(blake3::hash(name.as_bytes()).to_string());
-        let mut record = local::open_locked(&file, durable::PRIVATE_MODE).ok()?;
+        let mut record = local::open_or_create_locked(&file, durable::PRIVATE_MODE).ok()?;
         let text = TextFile::read_bounded(&file, 64).and_then(|file| file.decode_text()).unwrap_or_default();
         let recorded_start = text.strip_prefix("v1 ").and_then(|time| humantime::parse_rfc3339(time.trim_end()).ok());
         if let Some(started_at) = recorded_start

@@ -69,7 +69,7 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
     if session.needs_confirmation() {
         Box::pin(removal.confirm_and_remove(&objects)).await?;
     } else {
-        Box::pin(removal.check_and_remove(&objects)).await?;
+        Box::pin(removal.remove_without_confirmation(&objects)).await?;
     }
     if !session.out.has_failed() {
         removal.attempts.into_iter().for_each(RemovalAttempt::delete_record);
@@ -108,7 +108,7 @@ impl<'a> RmRun<'a> {
     }
 
     /// Removes entries as they are listed, which needs no temporary file.
-    async fn check_and_remove(&mut self, paths: &[RemoteObject]) -> Result<()> {
+    async fn remove_without_confirmation(&mut self, paths: &[RemoteObject]) -> Result<()> {
         let mut existing_paths = Vec::new();
         for (index, path) in paths.iter().enumerate() {
             // The loop below resolves the first path before any change.
@@ -118,7 +118,7 @@ impl<'a> RmRun<'a> {
         }
         for path in existing_paths {
             if let Some((target, entries)) = self.select_entries_to_remove(path).await? {
-                self.remove_target(&target, entries).await?;
+                self.remove_entries_with_undo_note(&target, entries).await?;
             }
         }
         Ok(())
@@ -171,7 +171,7 @@ impl<'a> RmRun<'a> {
         }
         let mut entries = spool.stream_entries()?;
         for (target, len) in targets {
-            self.remove_target(&target, entries.by_ref().take(len).boxed_local()).await?;
+            self.remove_entries_with_undo_note(&target, entries.by_ref().take(len).boxed_local()).await?;
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ impl<'a> RmRun<'a> {
         protection
     }
 
-    async fn remove_target(&mut self, target: &RmTarget, mut entries: EntryStream<'_>) -> Result<()> {
+    async fn remove_entries_with_undo_note(&mut self, target: &RmTarget, mut entries: EntryStream<'_>) -> Result<()> {
         let Some(first) = entries.try_next().await? else {
             self.report_no_match(&target.path);
             return Ok(());
@@ -197,7 +197,7 @@ impl<'a> RmRun<'a> {
         let guard = if is_filtered { RemovalGuard::OnlyIfUnchanged } else { RemovalGuard::None };
         let promises_undo =
             self.query.list_kind == ListKind::Objects && (session.out.shows_notes() || session.needs_confirmation());
-        if promises_undo && let Some(undo) = self.prepare_undo(target, &first).await {
+        if promises_undo && let Some(undo) = self.record_attempt_and_build_undo_note(target, &first).await {
             session.out.add_exit_note(&undo);
         }
         let entries = stream::iter([Ok(first)]).chain(entries).boxed_local();
@@ -206,7 +206,7 @@ impl<'a> RmRun<'a> {
 
     /// Returns the line that tells how to restore the target. Waits for the [next second](super::recovery::NextServerSecond)
     /// if that line depends on it.
-    async fn prepare_undo(&mut self, target: &RmTarget, first: &ListedEntry) -> Option<String> {
+    async fn record_attempt_and_build_undo_note(&mut self, target: &RmTarget, first: &ListedEntry) -> Option<String> {
         let protection = self.get_or_detect_protection(target).await;
         let is_single_object = target.shape == SelectionShape::SingleObject;
         let now = match protection {
@@ -225,7 +225,7 @@ impl<'a> RmRun<'a> {
             command += " -r";
         }
         if let Some(now) = now.filter(|_| !is_single_object) {
-            let attempt = RemovalAttempt::open_locked_record(&target.path, now);
+            let attempt = RemovalAttempt::record_or_resume(&target.path, now);
             let since = attempt.as_ref().map_or(now, |attempt| attempt.started_at);
             command += &format!(" --since {}", format_time(since));
             self.attempts.extend(attempt);

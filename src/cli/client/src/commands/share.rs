@@ -8,7 +8,7 @@ use cairn_cli_client_arguments::{DecryptionArgs, ShareArgs};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
-use super::for_each_parallel;
+use super::run_parallel_reporting_errors;
 use crate::encryption::AgeKeys;
 use crate::listing::{SelectionQuery, select_entries};
 use crate::output::format_time;
@@ -30,7 +30,7 @@ pub async fn run(session: &ClientSession, args: ShareArgs) -> Result<()> {
         return print_presigned_url(session, &object, &args).await;
     }
     let secrets = DecryptionArgs { identity: args.identity.clone(), ..DecryptionArgs::default() };
-    let keys = &AgeKeys::load(&args.add_recipient, &secrets, false)?;
+    let keys = &AgeKeys::load_or_prompt(&args.add_recipient, &secrets, false)?;
     let args = &args;
     let selection =
         select_entries(session, &place, &SelectionQuery { recursive: args.recursive, ..SelectionQuery::default() })
@@ -39,12 +39,14 @@ pub async fn run(session: &ClientSession, args: ShareArgs) -> Result<()> {
     let entries = selection.entries.try_filter(|entry| future::ready(!entry.is_folder_marker()));
     let share = |object: RemoteObject| async move {
         match keys.can_encrypt() {
-            true => add_recipients(session, &object, keys).await.with_context(|| object.to_string()),
+            true => rewrite_with_added_recipients(session, &object, keys).await.with_context(|| object.to_string()),
             false => print_presigned_url(session, &object, args).await,
         }
     };
-    for_each_parallel(session, entries.boxed_local(), &|entry| share(entry.to_object_in(&folder)).boxed_local())
-        .await?;
+    run_parallel_reporting_errors(session, entries.boxed_local(), &|entry| {
+        share(entry.to_object_in(&folder)).boxed_local()
+    })
+    .await?;
     session.out.report_if_no_results(&format!("nothing matches at {place}, so nothing was shared"));
     Ok(())
 }
@@ -58,7 +60,7 @@ async fn print_presigned_url(session: &ClientSession, object: &RemoteObject, arg
 
 /// Adds recipients to an encrypted object by rewriting only its age header. The first 5 MiB are downloaded and uploaded
 /// again, because S3 accepts no smaller part. The store copies the remainder itself.
-async fn add_recipients(session: &ClientSession, object: &RemoteObject, keys: &AgeKeys) -> Result<()> {
+async fn rewrite_with_added_recipients(session: &ClientSession, object: &RemoteObject, keys: &AgeKeys) -> Result<()> {
     let head = object.head().await?;
     ensure!(head.size > 0, "the object is empty, so it is not encrypted with age");
     let old = object.get_range(&head.etag, &(0..head.size.min(MIN_PART_SIZE))).await?;

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::preview::EntrySpool;
 use super::remove::{RemovalGuard, remove_and_report_entries};
-use super::{check_no_overlap, for_each_parallel};
+use super::{check_no_overlap, run_parallel_reporting_errors};
 use crate::checksum::ClientChecksum;
 use crate::entry::ListedEntry;
 use crate::filter::NameFilter;
@@ -164,7 +164,7 @@ impl<'a> FolderComparison<'a> {
 
     /// Like [`Self::entries_differ`], but fails instead of reporting a difference if an object is encrypted and the user gave
     /// neither an identity nor `--raw`. The plaintexts may be equal in that case.
-    async fn entries_differ_strict(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
+    async fn entries_differ_or_need_identity(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
         let is_different = self.entries_differ(source, target).await?;
         if is_different && self.expects_plaintext {
             let (source, target) = self.open_both(&source.name).await?;
@@ -174,7 +174,7 @@ impl<'a> FolderComparison<'a> {
         Ok(is_different)
     }
 
-    async fn check_stays_encrypted(&self, name: &str) -> Result<()> {
+    async fn reject_plaintext_over_encrypted(&self, name: &str) -> Result<()> {
         if !self.expects_plaintext || self.target.as_remote().is_none() || !self.transfer.may_overwrite() {
             return Ok(());
         }
@@ -230,7 +230,7 @@ impl<'a> FolderComparison<'a> {
                 record(&entry, Some(&target_entry));
                 return Ok(());
             }
-            self.check_stays_encrypted(&name).await.with_context(target)?;
+            self.reject_plaintext_over_encrypted(&name).await.with_context(target)?;
         }
         let job = CopyJob {
             source_folder: self.source.clone(),
@@ -248,7 +248,7 @@ impl<'a> FolderComparison<'a> {
     ///
     /// # Errors
     /// A folder cannot be listed, a store is unreachable, or it is not safe to remove those entries.
-    pub async fn copy_changed(
+    pub async fn copy_changed_and_spool_extras(
         &self,
         folders: &FolderPairArgs,
         target_only_policy: TargetOnlyPolicy,
@@ -275,7 +275,7 @@ impl<'a> FolderComparison<'a> {
             Ok(Some((entry, target_entry)))
         };
         let updates = self.list_and_pair_entries(folders).await?.try_filter_map(|pair| future::ready(classify(pair)));
-        for_each_parallel(session, updates.boxed_local(), &|(entry, target_entry)| {
+        run_parallel_reporting_errors(session, updates.boxed_local(), &|(entry, target_entry)| {
             self.copy_if_needed(entry, target_entry, mirrored).boxed_local()
         })
         .await?;
@@ -304,12 +304,12 @@ impl<'a> FolderComparison<'a> {
     pub fn removable_entries<'b>(&'b self, target_only: &'b EntrySpool) -> Result<EntryStream<'b>> {
         Ok(target_only
             .stream_entries()?
-            .try_filter(move |entry| future::ready(self.is_absent_from_source(&entry.name)))
+            .try_filter(move |entry| future::ready(self.is_absent_if_source_is_local(&entry.name)))
             .boxed_local())
     }
 
     /// Returns whether a name that the source's listing lacks is really absent.
-    pub fn is_absent_from_source(&self, name: &str) -> bool {
+    pub fn is_absent_if_source_is_local(&self, name: &str) -> bool {
         self.source.as_remote().is_some() || local::is_absent(&self.source.local_path(), name)
     }
 
@@ -331,7 +331,7 @@ impl<'a> FolderComparison<'a> {
     }
 
     /// Removes entries from the target, unless they have changed since they were listed.
-    pub async fn remove_from_target(&self, mut entries: EntryStream<'_>) -> Result<()> {
+    pub async fn remove_unchanged_from_target(&self, mut entries: EntryStream<'_>) -> Result<()> {
         if let Some(folder) = self.target.as_remote() {
             return remove_and_report_entries(self.session, folder, entries, RemovalGuard::OnlyIfUnchanged, "remove")
                 .await;
@@ -353,7 +353,7 @@ impl<'a> FolderComparison<'a> {
 pub async fn run(session: &ClientSession, args: SyncArgs) -> Result<()> {
     FolderComparison::for_copying(session, &args)
         .await?
-        .copy_changed(&args.folders, TargetOnlyPolicy::Keep, None)
+        .copy_changed_and_spool_extras(&args.folders, TargetOnlyPolicy::Keep, None)
         .await
         .map(drop)
 }
@@ -366,7 +366,7 @@ pub async fn run_diff(session: &ClientSession, args: DiffArgs) -> Result<()> {
             EntryPair::SourceOnly(entry) => Some(('<', "only_in_source", entry.name)),
             EntryPair::TargetOnly(entry) => Some(('>', "only_in_target", entry.name)),
             EntryPair::Both(source, target) => comparison
-                .entries_differ_strict(&source, &target)
+                .entries_differ_or_need_identity(&source, &target)
                 .await
                 .context(target.name)?
                 .then_some(('!', "differs", source.name)),

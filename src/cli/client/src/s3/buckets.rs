@@ -109,8 +109,9 @@ impl RemoteObject {
         }
         // The SDK returns folders, versions and delete markers in separate lists.
         entries.sort_by_cached_key(|entry| (entry.name.clone(), !entry.latest, Reverse(entry.modified)));
-        let decrypt_name =
-            |entry: ListedEntry| Some(ListedEntry { name: self.store.names.to_plain_name(&entry.name)?, ..entry });
+        let decrypt_name = |entry: ListedEntry| {
+            Some(ListedEntry { name: self.store.names.decrypt_or_flag_foreign(&entry.name)?, ..entry })
+        };
         Ok((entries.into_iter().filter_map(decrypt_name).collect(), next))
     }
 

@@ -1,6 +1,6 @@
 //! Configures the S3 client: endpoint, credentials, region and TLS trust.
 //!
-//! Without an alias or `--endpoint`, [`endpoint::choose_from_environment`] selects the store. AWS's profiles are supported without SSO.
+//! Without an alias or `--endpoint`, [`endpoint::choose_endpoint_from_env`] selects the store. AWS's profiles are supported without SSO.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl SdkStore {
         let url = explicit_url.or_else(|| {
             let aws_url = configured_endpoint(&sdk_config);
             let choice =
-                endpoint::choose_from_environment(CommandKind::Objects { has_profile, aws_url: aws_url.as_deref() });
+                endpoint::choose_endpoint_from_env(CommandKind::Objects { has_profile, aws_url: aws_url.as_deref() });
             choice.notice.inspect(|notice| out.warn(notice));
             choice.url
         });

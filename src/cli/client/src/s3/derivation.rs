@@ -39,8 +39,8 @@ impl RemoteObject {
             for (index, derivation) in derivations.iter().enumerate() {
                 // A policy may allow only the folder's prefix, with its slash.
                 let stored = derivation.encrypt_name(path)?;
-                if self.has_keys_with_prefix(&stored).await?
-                    || (top_names.is_none() && self.has_keys_with_prefix(&format!("{stored}/")).await?)
+                if self.probe_prefix_has_keys(&stored).await?
+                    || (top_names.is_none() && self.probe_prefix_has_keys(&format!("{stored}/")).await?)
                 {
                     return Ok(Some(index));
                 }
@@ -71,7 +71,7 @@ impl RemoteObject {
         Ok(keys.filter_map(|name| decode_listed_key(name, page.encoding_type()).ok()).collect())
     }
 
-    async fn has_keys_with_prefix(&self, stored_prefix: &str) -> Result<bool> {
+    async fn probe_prefix_has_keys(&self, stored_prefix: &str) -> Result<bool> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(stored_prefix).max_keys(1);
         match self.store.send_and_map_error(request.encoding_type(EncodingType::Url).send()).await {
             Ok(page) => Ok(!page.contents().is_empty()),

@@ -9,7 +9,7 @@ use super::{RemoteObject, require_time};
 
 impl RemoteObject {
     /// Returns whether the bucket is known to have Object Lock.
-    pub async fn has_object_lock(&self) -> bool {
+    pub async fn probe_bucket_has_object_lock(&self) -> bool {
         let request = self.store.client.get_object_lock_configuration().bucket(&self.bucket);
         let response = self.store.send_and_map_error(request.send()).await;
         response.is_ok_and(|output| {

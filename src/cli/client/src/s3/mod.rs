@@ -41,7 +41,7 @@ pub struct SdkStore {
 
 impl SdkStore {
     /// Returns the URL, unless the store is AWS or its paths start with an alias.
-    pub fn url_without_alias(&self) -> Option<String> {
+    pub fn url_unless_alias_or_aws(&self) -> Option<String> {
         (self.label == "s3://" && self.endpoint != "AWS").then(|| self.endpoint.clone())
     }
 }
@@ -62,7 +62,7 @@ impl RemoteObject {
 
     /// Decrypts a key of this store. Returns `None` if it was stored with another `--names-key`.
     pub fn decrypt_key_name(&self, stored: &str) -> Option<String> {
-        self.store.names.to_plain_name(stored)
+        self.store.names.decrypt_or_flag_foreign(stored)
     }
 
     pub fn stored_key(&self) -> Result<String> {

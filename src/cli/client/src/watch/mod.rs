@@ -65,7 +65,7 @@ impl MirroredEntries {
 
     /// Keeps the previous pass's entries after a pass that failed, so that a change is not forgotten before it is
     /// copied.
-    pub fn keep_previous_pass(&mut self) {
+    pub fn carry_over_previous_pass(&mut self) {
         let free = MAX_TRACKED_NAMES.saturating_sub(self.entries.len());
         let missing: Vec<_> = self.previous_pass.drain().filter(|(name, _)| !self.entries.contains_key(name)).collect();
         self.entries.extend(missing.into_iter().take(free));

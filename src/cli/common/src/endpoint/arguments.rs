@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
-use super::environment::{CommandKind, choose_from_environment, import_keys_from_env, session_token_from_env};
+use super::environment::{CommandKind, choose_endpoint_from_env, import_keys_from_env, session_token_from_env};
 use super::{AdminEndpoint, ConnectOptions, EndpointOrigin, SharedStore};
 use crate::alias::{self, ClientCredentials};
 use crate::confirm::shell_quote;
@@ -73,7 +73,7 @@ impl FromArgMatches for AdminEndpoint {
 }
 
 fn url_from_environment(kind: CommandKind<'_>) -> (String, EndpointOrigin) {
-    let choice = choose_from_environment(kind);
+    let choice = choose_endpoint_from_env(kind);
     (choice.url.unwrap_or_default(), EndpointOrigin::Environment { notice: choice.notice, has_bucket: false })
 }
 
@@ -133,7 +133,7 @@ impl AdminEndpoint {
     ///
     /// # Errors
     /// The argument has another form, or a flag or an earlier argument has selected another cluster.
-    pub fn resolve_bucket_argument(&mut self, argument: &mut String) -> Result<()> {
+    pub fn select_alias_and_reduce_to_bucket(&mut self, argument: &mut String) -> Result<()> {
         *argument = place::parse_bucket_name(self.select_and_strip_alias(argument)?.unwrap_or(argument))?;
         if let EndpointOrigin::Environment { has_bucket, .. } = &mut self.origin {
             *has_bucket = true;
@@ -144,8 +144,12 @@ impl AdminEndpoint {
     /// Splits `s3://BUCKET[/KEY]` or `ALIAS/BUCKET[/KEY]` into the bucket and the key, and selects the alias.
     ///
     /// # Errors
-    /// As for [`Self::resolve_bucket_argument`], or the key is missing although `needs_key` is set.
-    pub fn resolve_object_argument<'a>(&mut self, argument: &'a str, needs_key: bool) -> Result<(&'a str, &'a str)> {
+    /// As for [`Self::select_alias_and_reduce_to_bucket`], or the key is missing although `needs_key` is set.
+    pub fn select_alias_and_split_object_path<'a>(
+        &mut self,
+        argument: &'a str,
+        needs_key: bool,
+    ) -> Result<(&'a str, &'a str)> {
         let path = self.select_and_strip_alias(argument)?.or_else(|| argument.strip_prefix("s3://"));
         let parts = path
             .and_then(|path| place::split_bucket_and_path(path).ok())
@@ -160,7 +164,7 @@ impl AdminEndpoint {
     ///
     /// # Errors
     /// Both forms fit, and that cluster does not respond.
-    pub async fn resolve_path_argument<'a>(&mut self, argument: &'a str) -> Result<&'a str> {
+    pub async fn select_alias_unless_bucket_exists<'a>(&mut self, argument: &'a str) -> Result<&'a str> {
         let Some((name, rest)) = place::split_alias(argument).filter(|(name, _)| alias::load_by_name(name).is_ok())
         else {
             return Ok(argument);

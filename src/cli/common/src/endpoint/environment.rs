@@ -1,6 +1,6 @@
 //! Chooses the cluster and the keys of a command that was given neither `--endpoint` nor an alias.
 //!
-//! The kinds of command prefer different variables, and scripts depend on that. [`choose_from_environment`] has all the rules, and
+//! The kinds of command prefer different variables, and scripts depend on that. [`choose_endpoint_from_env`] has all the rules, and
 //! reports when the environment also names another cluster.
 
 use anyhow::{Context, Result};
@@ -81,7 +81,7 @@ pub struct EndpointChoice {
 }
 
 /// Chooses the cluster from the environment.
-pub fn choose_from_environment(kind: CommandKind<'_>) -> EndpointChoice {
+pub fn choose_endpoint_from_env(kind: CommandKind<'_>) -> EndpointChoice {
     let read_variable = |name: &'static str| non_empty_var(name).map(|url| (url, name));
     let cairn = read_variable("CAIRN_ENDPOINT");
     let aws = read_variable("AWS_ENDPOINT_URL_S3").or_else(|| read_variable("AWS_ENDPOINT_URL"));

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 
 use self::environment::container_server;
 pub use self::environment::{
-    CommandKind, EndpointChoice, LOCAL_URL, admin_keys_from_env, choose_from_environment, import_keys_from_env,
+    CommandKind, EndpointChoice, LOCAL_URL, admin_keys_from_env, choose_endpoint_from_env, import_keys_from_env,
     is_same_url, root_keys_for_objects, session_token_from_env, uses_aws_keys,
 };
 use crate::alias::ClientCredentials;
@@ -224,8 +224,11 @@ impl AdminEndpoint {
         let store = self.create_client()?;
         let request = RawRequest::from(call.request);
         let timeout = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
-        let response =
-            tokio::time::timeout(timeout, store.send_raw(&request, UNLIMITED_TIMEOUT, self.region.is_none())).await;
+        let response = tokio::time::timeout(
+            timeout,
+            store.send_raw_correcting_signature(&request, UNLIMITED_TIMEOUT, self.region.is_none()),
+        )
+        .await;
         let timeout_error = |_| anyhow!("{} did not respond within {}", self.url, humantime::format_duration(timeout));
         response.map_err(timeout_error)?.map_err(|error| explain_request_error(error, &self.url, timeout))
     }
@@ -277,7 +280,7 @@ impl AdminEndpoint {
                 None => self.create_client().map(|store| self.store.0.get_or_init(|| store))?,
             };
             let exchange = async {
-                let response = store.send_raw(&request, timeout, self.region.is_none()).await?;
+                let response = store.send_raw_correcting_signature(&request, timeout, self.region.is_none()).await?;
                 anyhow::Ok((response.status(), response.bytes().await?))
             };
             exchange.await.map_err(|error| explain_request_error(error, &self.url, timeout))

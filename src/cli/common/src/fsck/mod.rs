@@ -118,7 +118,7 @@ impl<'a> FsckScheduler<'a> {
 
     /// Starts pages with `fetch`, and returns the next one that finishes. A group or disk is abandoned after its first
     /// error.
-    pub async fn next_finished_page(
+    pub async fn start_pages_and_await_next(
         &mut self,
         fetch: &(dyn Fn(&FsckPageRequest) -> BoxFuture<'a, Result<FsckPage>> + Sync),
     ) -> Option<(FsckPageRequest, Result<FsckPage>)> {

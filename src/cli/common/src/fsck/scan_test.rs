@@ -72,7 +72,7 @@ impl FsckClusterModel {
         let mut longest = Duration::ZERO;
         for _ in 0..pages {
             let oldest = scan.start_times.first().copied().unwrap_or_else(Instant::now);
-            scan.next_finished_page(&|page| self.check(page.clone()).boxed()).await.unwrap().1.unwrap();
+            scan.start_pages_and_await_next(&|page| self.check(page.clone()).boxed()).await.unwrap().1.unwrap();
             longest = longest.max(oldest.elapsed());
             assert!(scan.waiting.len() + scan.running.len() <= MAX_SLICES as usize);
         }
@@ -106,7 +106,7 @@ async fn every_chunk_is_checked_once() {
         let model = FsckClusterModel::new(chunks, 3, 1, 0);
         let mut scan = model.scan();
         let mut checked = Vec::new();
-        while let Some((page, _)) = scan.next_finished_page(&|page| model.check(page.clone()).boxed()).await {
+        while let Some((page, _)) = scan.start_pages_and_await_next(&|page| model.check(page.clone()).boxed()).await {
             checked.extend(model.chunks_of(&page));
         }
         checked.sort_unstable();
@@ -119,8 +119,8 @@ async fn every_chunk_is_checked_once() {
 async fn a_group_that_fails_is_reported_once() {
     let model = FsckClusterModel::new(FULL_SIZE_CHUNKS, 12, 3, 0);
     let mut scan = model.scan();
-    scan.next_finished_page(&|page| model.check(page.clone()).boxed()).await.unwrap().1.unwrap();
+    scan.start_pages_and_await_next(&|page| model.check(page.clone()).boxed()).await.unwrap().1.unwrap();
     let fail = |_: &FsckPageRequest| std::future::ready(Err(anyhow::anyhow!("unavailable"))).boxed();
-    assert!(scan.next_finished_page(&fail).await.unwrap().1.is_err());
-    assert!(scan.next_finished_page(&fail).await.is_none());
+    assert!(scan.start_pages_and_await_next(&fail).await.unwrap().1.is_err());
+    assert!(scan.start_pages_and_await_next(&fail).await.is_none());
 }

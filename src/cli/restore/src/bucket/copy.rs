@@ -156,7 +156,7 @@ impl<'a> BucketRestorer<'a> {
         let completions = keys.iter().zip(existing).map(|(key, existing)| async move {
             (key, existing.count, self.complete_newest_version(key, existing).await)
         });
-        let mut intact_keys = run_for_keys(completions, &self.faults).await?;
+        let mut intact_keys = run_and_keep_intact_keys(completions, &self.faults).await?;
         for phase in VersionWritePhase::ALL {
             if intact_keys.iter().all(|(key, existing)| key.versions_to_write(phase, *existing).is_empty()) {
                 continue;
@@ -178,7 +178,7 @@ impl<'a> BucketRestorer<'a> {
             let copies = large_keys.into_iter().map(|(key, existing)| async move {
                 (key, existing, self.copy_versions(&key.name, key.versions_to_write(phase, existing)).await)
             });
-            intact_keys.extend(run_for_keys(copies, &self.faults).await?);
+            intact_keys.extend(run_and_keep_intact_keys(copies, &self.faults).await?);
         }
         Ok(())
     }
@@ -202,7 +202,11 @@ impl<'a> BucketRestorer<'a> {
             if AnnotationSet::from_attributes(&record.attributes).is_some() {
                 return Ok(None);
             }
-            versions.push(RestoreVersion { key: key.to_owned(), record: self.with_new_owner(record), content });
+            versions.push(RestoreVersion {
+                key: key.to_owned(),
+                record: self.with_bucket_owner_remapped(record),
+                content,
+            });
         }
         Ok(Some(versions))
     }
@@ -218,13 +222,17 @@ impl<'a> BucketRestorer<'a> {
         Ok(())
     }
 
-    fn with_new_owner(&self, record: VersionRecord) -> VersionRecord {
+    fn with_bucket_owner_remapped(&self, record: VersionRecord) -> VersionRecord {
         let owner = if record.owner == self.source.entry.owner { self.restore_run.owner } else { record.owner };
         VersionRecord { owner, ..record }
     }
 
     /// With `--allow-missing`, records that the repository lacks the data of `describe`, and returns `None`.
-    fn tolerate_missing_data<T>(&self, result: Result<T>, describe: impl FnOnce() -> String) -> Result<Option<T>> {
+    fn record_missing_data_if_allowed<T>(
+        &self,
+        result: Result<T>,
+        describe: impl FnOnce() -> String,
+    ) -> Result<Option<T>> {
         match result {
             Err(error) if self.allows_missing && error.is::<RepositoryFault>() => {
                 self.faults.borrow_mut().add(&format!("{}: {error:#}", describe()));
@@ -263,7 +271,7 @@ impl<'a> BucketRestorer<'a> {
         for listed in versions {
             let result = Box::pin(self.copy_version(key, listed)).await;
             if self
-                .tolerate_missing_data(result, || format!("key {key:?}, version {}", s3_version_id(listed)))?
+                .record_missing_data_if_allowed(result, || format!("key {key:?}, version {}", s3_version_id(listed)))?
                 .is_some()
             {
                 self.totals.add(1, listed.size);
@@ -281,7 +289,7 @@ impl<'a> BucketRestorer<'a> {
             true => (listed.clone(), Vec::new()),
             false => self.source.record_and_parts(key, listed.version)?,
         };
-        let record = self.with_new_owner(record);
+        let record = self.with_bucket_owner_remapped(record);
         let content = if record.is_delete_marker() {
             RestoreContent::DeleteMarker
         } else if parts.is_empty() {
@@ -312,7 +320,7 @@ impl<'a> BucketRestorer<'a> {
         let mut after = String::new();
         while let Some((name, record, data)) = self.source.annotation_after(key, backup_version, after)? {
             after = name.clone();
-            let data = self.tolerate_missing_data(self.upload_chunks(data).await, || {
+            let data = self.record_missing_data_if_allowed(self.upload_chunks(data).await, || {
                 format!("key {key:?}, annotation {name:?}")
             })?;
             let Some(data) = data else { continue };
@@ -347,7 +355,7 @@ impl<'a> BucketRestorer<'a> {
 
 /// Runs the work of many keys, each of which passes on the number of versions that existed before this run. Returns the
 /// keys that succeeded. The others must get no newer version, which would take the place of the missing one.
-async fn run_for_keys<'k>(
+async fn run_and_keep_intact_keys<'k>(
     work: impl Iterator<Item = impl Future<Output = (&'k BackupKeyVersions, usize, Result<()>)>>,
     faults: &RefCell<RestoreProblemList>,
 ) -> Result<Vec<(&'k BackupKeyVersions, usize)>> {
@@ -356,7 +364,7 @@ async fn run_for_keys<'k>(
     while let Some((key, existing, result)) = results.next().await {
         match result.with_context(|| format!("key {:?}", key.name)) {
             Ok(()) => intact_keys.push((key, existing)),
-            Err(error) => faults.borrow_mut().add_if_repository_fault(error)?,
+            Err(error) => faults.borrow_mut().add_repository_fault_or_propagate(error)?,
         }
     }
     Ok(intact_keys)

@@ -118,7 +118,7 @@ fn plan_settings(source: &BackupBucket, name: &str, keeps_lifecycle: bool) -> Re
         let mut value = value.clone();
         match setting {
             BucketSetting::Policy if name != old_name => {
-                value = rules::rename_in_policy(&value, old_name, name).with_context(|| {
+                value = rules::rename_bucket_in_policy(&value, old_name, name).with_context(|| {
                     format!("the policy of {old_name} cannot be given to another bucket, so restore it without --as")
                 })?;
             }

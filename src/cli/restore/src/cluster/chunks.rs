@@ -15,7 +15,7 @@ use cairn_cli_common::errln;
 use cairn_gateway_admin_types::backup::RestoreCheckPage;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_data::{DataPath, DataSettings};
-use cairn_gateway_maintenance::restore::cluster::{clear_unfinished_restore, fsck_chunk_page};
+use cairn_gateway_maintenance::restore::cluster::{clear_unfinished_restore, fsck_page_and_maybe_queue_repair};
 use cairn_gateway_maintenance::restore::offline::http_status_of_error;
 use cairn_storage::client::Client;
 use cairn_storage::types::{ChunkId, GroupId};
@@ -79,7 +79,7 @@ impl<'a> ChunkRestoreTarget<'a> {
             let progress = ByteProgress::new("Checking the disks", Some(index.chunk_bytes));
             let mut degraded = RestoreChunkQueue::default();
             let epoch = self.fetch_map_epoch().await?;
-            let mut pages = self.stream_check_pages(groups, false);
+            let mut pages = self.stream_check_or_repair_pages(groups, false);
             while let Some(page) = pages.try_next().await? {
                 page.incomplete.iter().try_for_each(|id| queue.push(repository, id.parse()?))?;
                 page.degraded.iter().try_for_each(|id| degraded.push(repository, id.parse()?))?;
@@ -141,8 +141,13 @@ impl<'a> ChunkRestoreTarget<'a> {
 
     /// Ends the restore. Unless it `is_complete`, first queues the missing chunks for repair, and returns their number.
     /// Without `accepts_loss`, a chunk that is missing or cannot be checked leaves the restore unfinished.
-    pub async fn finish_restore(&self, groups: &[GroupId], is_complete: bool, accepts_loss: bool) -> Result<u64> {
-        let mut pages = self.stream_check_pages(if is_complete { &[] } else { groups }, true);
+    pub async fn queue_repairs_and_end_restore(
+        &self,
+        groups: &[GroupId],
+        is_complete: bool,
+        accepts_loss: bool,
+    ) -> Result<u64> {
+        let mut pages = self.stream_check_or_repair_pages(if is_complete { &[] } else { groups }, true);
         let mut missing = 0;
         while let Some(page) = pages.try_next().await? {
             missing += page.incomplete.len() as u64;
@@ -163,7 +168,7 @@ impl<'a> ChunkRestoreTarget<'a> {
     }
 
     /// Checks all chunks of `groups`. With `repair`, queues the incomplete ones for repair.
-    fn stream_check_pages(
+    fn stream_check_or_repair_pages(
         &self,
         groups: &[GroupId],
         repair: bool,
@@ -172,7 +177,7 @@ impl<'a> ChunkRestoreTarget<'a> {
             let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| async move {
                 let Some(after) = cursor else { return anyhow::Ok(None) };
                 let page = self
-                    .fetch_check_page(group, after.as_deref(), repair)
+                    .check_or_repair_page(group, after.as_deref(), repair)
                     .await
                     .context("failed to check the stored chunks")?;
                 let next = page.next.clone().map(Some);
@@ -183,11 +188,16 @@ impl<'a> ChunkRestoreTarget<'a> {
         stream::iter(groups.iter().copied()).map(pages).flatten_unordered(CONCURRENT_GROUPS)
     }
 
-    async fn fetch_check_page(&self, group: GroupId, after: Option<&str>, repair: bool) -> Result<RestoreCheckPage> {
+    async fn check_or_repair_page(
+        &self,
+        group: GroupId,
+        after: Option<&str>,
+        repair: bool,
+    ) -> Result<RestoreCheckPage> {
         match self {
             Self::Local(client, _) => {
                 retry_transient(local_status_for_retry, || {
-                    fsck_chunk_page(client, group, after, repair).err_into::<Error>()
+                    fsck_page_and_maybe_queue_repair(client, group, after, repair).err_into::<Error>()
                 })
                 .await
             }

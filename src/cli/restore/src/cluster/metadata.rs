@@ -24,7 +24,7 @@ const MAX_ATTEMPTS: u32 = 24;
 const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// Loads all groups but those that `damage` names, which stay empty.
-pub async fn load_groups(
+pub async fn restore_groups_and_defaults(
     client: &Client,
     repository: &Repository,
     index: &BackupIndex,
@@ -46,11 +46,11 @@ pub async fn load_groups(
     let groups = stream::iter(groups).map(Ok);
     let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
     groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
-    free_lost_buckets(client, damage).await?;
+    free_lost_bucket_names(client, damage).await?;
     restore_cluster_defaults(client, index).await
 }
 
-/// Records that the cluster lacks the backup's chunks. This must precede [`load_groups`], or the new disks would queue all
+/// Records that the cluster lacks the backup's chunks. This must precede [`restore_groups_and_defaults`], or the new disks would queue all
 /// chunks for repair. A cluster that `serves_meanwhile` also lists them, to tell them from chunks that it loses.
 pub async fn mark_chunks_awaited(client: &Client, index: &BackupIndex, serves_meanwhile: bool) -> Result<()> {
     if serves_meanwhile {
@@ -63,7 +63,7 @@ pub async fn mark_chunks_awaited(client: &Client, index: &BackupIndex, serves_me
 }
 
 /// Frees the names of the buckets whose group is lost, so that they can be restored from another backup.
-async fn free_lost_buckets(client: &Client, damage: &BackupDamage) -> Result<()> {
+async fn free_lost_bucket_names(client: &Client, damage: &BackupDamage) -> Result<()> {
     let mut after = None;
     loop {
         let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: 1_000 };
@@ -108,7 +108,7 @@ pub async fn disable_rules_and_summarize(client: &Client, arguments: &RestoreArg
             disable_lifecycle(client, group, &mut summary).await?;
         }
         if !arguments.keep_replication {
-            disable_replication(client, group, &mut summary).await?;
+            disable_replication_and_drop_queue(client, group, &mut summary).await?;
         }
         let counts = client.read(group, queries::Statistics {}).await?;
         summary.buckets = summary.buckets.saturating_add(counts.buckets);
@@ -140,7 +140,11 @@ async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut Cluste
     Ok(())
 }
 
-async fn disable_replication(client: &Client, group: GroupId, summary: &mut ClusterRestoreSummary) -> Result<()> {
+async fn disable_replication_and_drop_queue(
+    client: &Client,
+    group: GroupId,
+    summary: &mut ClusterRestoreSummary,
+) -> Result<()> {
     summary.replication_dropped =
         summary.replication_dropped.saturating_add(count_queued_replications(client, group).await?);
     for bucket in client.read(group, queries::BucketsWith { setting: BucketSetting::Replication }).await? {

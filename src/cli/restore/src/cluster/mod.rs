@@ -172,11 +172,12 @@ async fn restore_into_node(
         }
         _ => {
             metadata::mark_chunks_awaited(&client, index, arguments.metadata_only).await?;
-            metadata::load_groups(&client, repository, index, &damage).await?;
+            metadata::restore_groups_and_defaults(&client, repository, index, &damage).await?;
             (metadata::disable_rules_and_summarize(&client, arguments).await?, None)
         }
     };
-    summary.locked_keys = secrets::reseal(node, index, arguments.allow_locked_keys, locked_before).await?;
+    summary.locked_keys =
+        secrets::reseal_secrets_and_count_locked(node, index, arguments.allow_locked_keys, locked_before).await?;
     let directories = directories.clone();
     let loaded = RestoreStage::Loaded(summary.clone());
     run_blocking(move || directories.record_stage(loaded)).await?;
@@ -199,9 +200,9 @@ async fn restore_into_node(
     }
     summary.not_restored = warn_or_fail_on_losses(repository, index, &damage, arguments).await?;
     if !summary.metadata_only {
-        target.finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
+        target.queue_repairs_and_end_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
     }
-    let (root, is_new) = secrets::recover_root_credentials(node).await?;
+    let (root, is_new) = secrets::recover_or_generate_root_keys(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);
     summary.is_root_saved = !new_node.has_root_keys;
     if summary.is_root_saved {
@@ -211,12 +212,12 @@ async fn restore_into_node(
     if summary.metadata_only {
         summary.is_backup_held = is_held;
     } else if is_held {
-        warn_if_still_held(repository.release_holds(&cluster).await, &cluster);
+        warn_if_hold_release_failed(repository.release_holds(&cluster).await, &cluster);
     }
     Ok(summary)
 }
 
-fn warn_if_still_held(release_result: Result<()>, cluster: &str) {
+fn warn_if_hold_release_failed(release_result: Result<()>, cluster: &str) {
     if let Err(error) = release_result {
         errln!(
             "warning: {error:#}; if the repository still keeps a backup for this restore, run `cairn backup prune \

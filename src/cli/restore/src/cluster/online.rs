@@ -16,14 +16,14 @@ use cairn_storage::types::StorageForm;
 use serde_json::json;
 
 use super::chunks::{ChunkRestoreTarget, ChunkRestoreTotals};
-use super::{warn_if_still_held, warn_or_fail_on_losses};
+use super::{warn_if_hold_release_failed, warn_or_fail_on_losses};
 use crate::api;
 use crate::arguments::RestoreArgs;
 
 pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result<()> {
     let endpoint = &arguments.endpoint;
     let status = endpoint.call(routes::status()).await?;
-    let backup = fetch_awaited_backup(arguments, &status).await?;
+    let backup = require_awaited_or_release_hold(arguments, &status).await?;
     ensure!(
         arguments.backup.is_some() || repository.list_backup_names().await?.contains(&backup),
         "the cluster awaits the chunks of backup {backup}, which is not in {repository}; to take them from there \
@@ -56,9 +56,9 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     .await?;
     warn_or_fail_on_losses(repository, &index, &damage, arguments).await?;
     let lost = ChunkRestoreTarget::Remote(endpoint)
-        .finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty())
+        .queue_repairs_and_end_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty())
         .await?;
-    warn_if_still_held(repository.release_holds(&status.cluster).await, &status.cluster);
+    warn_if_hold_release_failed(repository.release_holds(&status.cluster).await, &status.cluster);
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
     print_json_or_text(endpoint, &report, || {
@@ -75,7 +75,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
 pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
     let endpoint = &arguments.endpoint;
     let status = endpoint.call(routes::status()).await?;
-    let backup = fetch_awaited_backup(arguments, &status).await?;
+    let backup = require_awaited_or_release_hold(arguments, &status).await?;
     if needs_confirmation(arguments.objects.yes) {
         require_typed_yes_async(format!(
             "This ends the restore of backup {backup} for good. Missing chunks count as lost."
@@ -85,7 +85,8 @@ pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
     let groups = api::require_metadata_groups(endpoint, &status)?;
     let is_complete = false;
     let accepts_loss = true;
-    let lost = ChunkRestoreTarget::Remote(endpoint).finish_restore(&groups, is_complete, accepts_loss).await?;
+    let lost =
+        ChunkRestoreTarget::Remote(endpoint).queue_repairs_and_end_restore(&groups, is_complete, accepts_loss).await?;
     print_json_or_text(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
         outln!("Abandoned the restore of backup {backup}, with {} missing.", format_count(lost, "chunk"));
         outln!(
@@ -102,12 +103,12 @@ async fn release_backup_hold_or_warn(arguments: &RestoreArgs, status: &HealthRep
     let release = async {
         Repository::open(&arguments.source, &arguments.repository).await?.release_holds(&status.cluster).await
     };
-    warn_if_still_held(Box::pin(release).await, &status.cluster);
+    warn_if_hold_release_failed(Box::pin(release).await, &status.cluster);
 }
 
 /// Returns the name of the backup that the cluster awaits. If there is none, releases the hold that an interrupted run
 /// may have left, and fails.
-async fn fetch_awaited_backup(arguments: &RestoreArgs, status: &HealthReport) -> Result<String> {
+async fn require_awaited_or_release_hold(arguments: &RestoreArgs, status: &HealthReport) -> Result<String> {
     let endpoint = &arguments.endpoint;
     let backup = endpoint.call(routes::backups()).await?.restoring;
     if backup.is_none() {

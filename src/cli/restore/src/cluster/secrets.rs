@@ -14,7 +14,12 @@ use crate::faults::RestoreProblemList;
 /// Re-encrypts users' secret keys and bucket keys under the new cluster's master key, after which the old cluster's is
 /// no longer needed. Returns the number of keys that cannot be decrypted. `locked_before` is that number in the run
 /// that this one resumes, if any.
-pub async fn reseal(node: &Node, index: &BackupIndex, allows_locked: bool, locked_before: Option<u64>) -> Result<u64> {
+pub async fn reseal_secrets_and_count_locked(
+    node: &Node,
+    index: &BackupIndex,
+    allows_locked: bool,
+    locked_before: Option<u64>,
+) -> Result<u64> {
     let backup_key =
         PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
     let keyring = node.keyring().with_portable_key(&backup_key)?;
@@ -40,7 +45,7 @@ pub async fn reseal(node: &Node, index: &BackupIndex, allows_locked: bool, locke
 
 /// Returns root's keys, and whether they are new because the old ones cannot be decrypted. A server makes the keys in
 /// `root-credentials` root's when it starts.
-pub async fn recover_root_credentials(node: &Node) -> Result<(RootCredentials, bool)> {
+pub async fn recover_or_generate_root_keys(node: &Node) -> Result<(RootCredentials, bool)> {
     let users = node.client().read(ROOT_GROUP, queries::Users {}).await?;
     let old = users.iter().find(|user| user.root).and_then(|root| {
         let secret_key = node.keyring().unseal_secret_key(&root.access_key, &root.secret_key).ok()?;

@@ -47,7 +47,7 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
     let progress = ByteProgress::new("Restoring", None);
     let reader = BackupObjectReader { repository, source: &source, keys, selector, progress };
     let target = match &options.to {
-        Some(path) if path.as_os_str() == "-" => return print_object(&reader, &scope, arguments).await,
+        Some(path) if path.as_os_str() == "-" => return write_object_to_stdout(&reader, &scope, arguments).await,
         Some(path) => ObjectRestoreTarget::Directory(path.clone()),
         None => {
             let owner = arguments.new_name.is_none().then_some(source.entry.owner);
@@ -80,7 +80,7 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
     // Output to a closed pipe ends the process, so remove the unpacked metadata first.
     drop(reader);
     drop(source);
-    report_totals(&totals, &target, &index, arguments)
+    print_totals_and_fail_on_problems(&totals, &target, &index, arguments)
 }
 
 fn resolve_scope(
@@ -121,7 +121,11 @@ fn build_object_keys(source: &BackupBucket, index: &BackupIndex, keys: OperatorK
     Ok(OfflineObjectKeys::new(&keys.master.with_portable_key(&backup_key)?, source.entry.id, setting, keys.kms))
 }
 
-async fn print_object(reader: &BackupObjectReader<'_>, scope: &KeyOrFolder, arguments: &RestoreArgs) -> Result<()> {
+async fn write_object_to_stdout(
+    reader: &BackupObjectReader<'_>,
+    scope: &KeyOrFolder,
+    arguments: &RestoreArgs,
+) -> Result<()> {
     ensure!(matches!(scope, KeyOrFolder::Key(_)), "`--to -` prints one object; name it with --key");
     ensure!(!arguments.endpoint.json && !arguments.objects.dry_run, "`--to -` cannot be used with --json or --dry-run");
     let error_context = || format!("failed to restore key {:?}", scope.path());
@@ -162,7 +166,7 @@ fn describe_totals(totals: &ObjectRestoreTotals, target: &ObjectRestoreTarget, i
     )
 }
 
-fn report_totals(
+fn print_totals_and_fail_on_problems(
     totals: &ObjectRestoreTotals,
     target: &ObjectRestoreTarget,
     index: &BackupIndex,

@@ -116,7 +116,7 @@ impl ObjectRestorePass<'_> {
         if is_in_bucket && self.skips_existing {
             return Ok(ObjectRestoreOutcome::Skipped);
         }
-        let (object, exists) = match self.open_object(key) {
+        let (object, exists) = match self.open_object_and_check_local_file(key) {
             Ok((_, true)) if self.skips_existing => return Ok(ObjectRestoreOutcome::Skipped),
             Ok((object, is_file)) => (object, is_file || is_in_bucket),
             Err(error) => return Ok(ObjectRestoreOutcome::Unrestorable(error)),
@@ -143,7 +143,7 @@ impl ObjectRestorePass<'_> {
     }
 
     /// Returns the object, and whether it would replace a local file.
-    fn open_object(&self, key: &str) -> Result<(BackupObject, bool)> {
+    fn open_object_and_check_local_file(&self, key: &str) -> Result<(BackupObject, bool)> {
         let object = self.reader.open_object(key)?;
         let ObjectRestoreTarget::Directory(directory) = self.target else { return Ok((object, false)) };
         let may_collide = matches!(self.scope, KeyOrFolder::Folder(_)) && !key.ends_with('/');

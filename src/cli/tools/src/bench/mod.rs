@@ -82,14 +82,14 @@ async fn run_unboxed(args: BenchArgs) -> Result<()> {
     drop(store.list_bucket_names().await);
     let name = format!("cairn-bench-{:016x}", rand::random::<u64>());
     if let Some(bucket) = &args.bucket {
-        return measure_all(&args, &store, bucket, &name).await;
+        return run_all_cases_and_clean_up(&args, &store, bucket, &name).await;
     }
     let bucket_request = |method| RemoteRequest { method, bucket: &name, ..RemoteRequest::default() };
     store
         .send_with_retries(&bucket_request(Method::PUT), b"")
         .await
         .context("cannot create a bucket; use --bucket to name an existing one")?;
-    let bench_result = measure_all(&args, &store, &name, "bench").await;
+    let bench_result = run_all_cases_and_clean_up(&args, &store, &name, "bench").await;
     let delete_result = store.send_with_retries(&bucket_request(Method::DELETE), b"").await;
     if let Err(error) = delete_result {
         errln!("cairn: failed to remove the bucket {name}: {error}");
@@ -97,7 +97,12 @@ async fn run_unboxed(args: BenchArgs) -> Result<()> {
     bench_result
 }
 
-async fn measure_all(args: &BenchArgs, store: &Arc<RemoteStore>, bucket: &str, prefix: &str) -> Result<()> {
+async fn run_all_cases_and_clean_up(
+    args: &BenchArgs,
+    store: &Arc<RemoteStore>,
+    bucket: &str,
+    prefix: &str,
+) -> Result<()> {
     if !args.endpoint.json {
         print_line(&report::heading(!args.pid.is_empty()))?;
     }

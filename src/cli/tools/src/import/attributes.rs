@@ -135,12 +135,19 @@ impl<'a> VersionRef<'a> {
     /// Reads the attributes from the headers of a GET or HEAD response. Tags need another request, which is skipped if
     /// `trusts_tag_count` is set and the response has no `x-amz-tagging-count`. Set `trusts_tag_count` only for the target,
     /// because S3 omits that header if the caller may not read tags, and not all stores send it for a HEAD.
-    pub async fn read_attributes(self, response: &HeaderMap, trusts_tag_count: bool) -> Result<VersionAttributes> {
+    pub async fn parse_or_fetch_attributes(
+        self,
+        response: &HeaderMap,
+        trusts_tag_count: bool,
+    ) -> Result<VersionAttributes> {
         let metadata = copied_metadata(response);
         let may_have_tags = !trusts_tag_count || response.contains_key("x-amz-tagging-count");
         let tags = async { if may_have_tags { self.fetch_tags().await } else { Ok(ImportTags::new()) } };
-        let (retention, legal_hold, tags) =
-            tokio::join!(locks::read_retention(self, response), locks::read_legal_hold(self, response), tags);
+        let (retention, legal_hold, tags) = tokio::join!(
+            locks::parse_or_fetch_retention(self, response),
+            locks::parse_or_fetch_legal_hold(self, response),
+            tags
+        );
         let retention = retention?;
         let legal_hold = legal_hold?;
         Ok(VersionAttributes {
@@ -174,7 +181,7 @@ impl<'a> VersionRef<'a> {
                 b"",
             )
             .await?;
-        Box::pin(self.read_attributes(head.headers(), trusts_tag_count)).await
+        Box::pin(self.parse_or_fetch_attributes(head.headers(), trusts_tag_count)).await
     }
 
     async fn fetch_tags(self) -> Result<ImportTags> {

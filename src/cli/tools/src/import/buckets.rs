@@ -38,7 +38,7 @@ pub async fn select_for_import(source: &RemoteStore, requested: &[String]) -> Re
 /// Compares the target's buckets with those that the source has `source_buckets`, unless the command names its buckets.
 ///
 /// No bucket is removed, because one that was deleted in the source looks like one that was created in the target.
-pub async fn report_target_only(
+pub async fn record_target_only_buckets(
     target: &RemoteStore,
     source_buckets: &[String],
     options: &ImportOptions,
@@ -63,7 +63,7 @@ pub async fn report_target_only(
     let source_buckets: HashSet<_> = source_buckets.iter().collect();
     for bucket in target_buckets.iter().filter(|bucket| !source_buckets.contains(bucket)) {
         let line = format!("bucket {bucket}: it is in the target, but the source does not list it");
-        match describe_granted_access(target, bucket).await {
+        match fetch_granted_access_warning(target, bucket).await {
             Some(access) => counts.record_difference(format!("{line}, and {access}"), options.is_strict()),
             None => counts.record_difference(line, false),
         }
@@ -71,7 +71,7 @@ pub async fn report_target_only(
 }
 
 /// Describes how a bucket may grant access by itself, or returns `None` if it is known not to.
-async fn describe_granted_access(store: &RemoteStore, bucket: &str) -> Option<String> {
+async fn fetch_granted_access_warning(store: &RemoteStore, bucket: &str) -> Option<String> {
     for (setting, name) in ACCESS_GRANTING_SETTINGS {
         match settings::read_setting(store, bucket, setting).await {
             Ok(None) => {}

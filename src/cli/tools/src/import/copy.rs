@@ -169,8 +169,8 @@ impl BucketPair {
         let mut backoff = ThrottleBackoff::default();
         loop {
             let response =
-                self.source.get_with_len(&self.source_get_request(key, version, &[], None), version.size).await?;
-            let prepared = self.prepare_copy(key, version, response.headers()).await?;
+                self.source.send_expecting_len(&self.source_get_request(key, version, &[], None), version.size).await?;
+            let prepared = self.read_attributes_for_copy(key, version, response.headers()).await?;
             // The ETag differs from the listed one if the object was replaced meanwhile.
             let read = Some(response_etag(&response)).filter(|etag| !etag.is_empty()).unwrap_or(&version.etag);
             let read = RemoteVersion { etag: read.to_owned(), ..version.clone() };
@@ -189,8 +189,8 @@ impl BucketPair {
                 Err(error) if backoff.wait_if_throttled(&error).await => continue,
                 put => put?,
             };
-            self.finish_copy(key, prepared, class, checksum, put.headers()).await;
-            return Ok(self.record_written_copy(key, &read, verify_put_etag(&put, &md5)?, put.headers()));
+            self.clear_placeholder_and_note_losses(key, prepared, class, checksum, put.headers()).await;
+            return Ok(self.record_omissions_and_build_guard(key, &read, verify_put_etag(&put, &md5)?, put.headers()));
         }
     }
 
@@ -201,11 +201,11 @@ impl BucketPair {
         count: u32,
         guard: Option<&OverwriteGuard>,
     ) -> Result<Option<OverwriteGuard>> {
-        let mut parts = self.fetch_source_parts(key, version, count).await;
+        let mut parts = self.fetch_or_guess_source_parts(key, version, count).await;
         let head = RemoteRequest { method: Method::HEAD, ..self.source_get_request(key, version, &[], None) };
         let head = self.source.send_with_retries(&head, b"").await?;
-        let prepared = self.prepare_copy(key, version, head.headers()).await?;
-        let checksum = choose_upload_checksum(prepared.extras.checksum.as_ref(), &mut parts);
+        let prepared = self.read_attributes_for_copy(key, version, head.headers()).await?;
+        let checksum = choose_checksum_and_clear_unused(prepared.extras.checksum.as_ref(), &mut parts);
         let (create_response, class) = loop {
             let (mut headers, class) = self.headers_with_storage_class(&prepared)?;
             headers.extend(checksum.iter().flat_map(ImportedChecksum::upload_headers));
@@ -228,7 +228,7 @@ impl BucketPair {
         let mut conditions: HeaderMap = guard.map(OverwriteGuard::header).into_iter().collect();
         conditions.extend(checksum.as_ref().filter(|sum| sum.parts.is_none()).and_then(ImportedChecksum::header));
         conditions.extend(self.preservation.etag_header(version, Some(parts.len())));
-        let result = self.send_parts(key, version, &upload_id, &parts, conditions).await;
+        let result = self.copy_parts_and_complete(key, version, &upload_id, &parts, conditions).await;
         if result.is_err() {
             let query = vec![("uploadId", upload_id)];
             let abort =
@@ -236,12 +236,12 @@ impl BucketPair {
             let _ = self.target.send_with_retries(&abort, b"").await;
         }
         let (guard, response) = result?;
-        self.finish_copy(key, prepared, class, checksum, &response).await;
+        self.clear_placeholder_and_note_losses(key, prepared, class, checksum, &response).await;
         Ok(guard)
     }
 
     /// Uploads the parts, and completes the upload with `headers`.
-    async fn send_parts(
+    async fn copy_parts_and_complete(
         &self,
         key: &str,
         version: &RemoteVersion,
@@ -259,7 +259,8 @@ impl BucketPair {
             let mut backoff = ThrottleBackoff::default();
             loop {
                 let range = Some((first, first + len - 1));
-                let response = self.source.get_with_len(&self.source_get_request(key, version, &[], range), len).await;
+                let response =
+                    self.source.send_expecting_len(&self.source_get_request(key, version, &[], range), len).await;
                 // Rewrite the source's precondition failure, so that it is not mistaken for the target's.
                 let response = response.map_err(|error| match s3_error_code(&error) {
                     Some("PreconditionFailed" | "412 Precondition Failed") => {
@@ -299,11 +300,11 @@ impl BucketPair {
             }
             Ok(())
         })?;
-        Ok((self.record_written_copy(key, version, etag.trim_matches('"'), &response), response))
+        Ok((self.record_omissions_and_build_guard(key, version, etag.trim_matches('"'), &response), response))
     }
 
     /// Records whether a new copy lacks the time or the ETag of `version`, and returns the guard for the next write.
-    fn record_written_copy(
+    fn record_omissions_and_build_guard(
         &self,
         key: &str,
         version: &RemoteVersion,
@@ -319,7 +320,7 @@ impl BucketPair {
     }
 
     /// Returns whether the target's current object has this version's ETag or, for a delete marker, does not exist.
-    pub async fn is_current_in_target(&self, key: &str, version: &RemoteVersion) -> bool {
+    pub async fn probe_is_current_in_target(&self, key: &str, version: &RemoteVersion) -> bool {
         let request = RemoteRequest { method: Method::HEAD, bucket: &self.bucket, key, ..RemoteRequest::default() };
         match self.target.send_with_retries(&request, b"").await {
             Ok(head) => !version.is_marker && response_etag(&head) == version.etag,
@@ -331,7 +332,7 @@ impl BucketPair {
     ///
     /// # Errors
     /// The source's response is an error other than 404.
-    pub async fn is_in_source(&self, key: &str) -> Result<bool> {
+    pub async fn probe_exists_in_source(&self, key: &str) -> Result<bool> {
         match self.source.send_with_retries(&self.source_version(key, "").build_request(Method::HEAD, None), b"").await
         {
             // SeaweedFS also reports success for a plain directory, with no ETag or with the ETag of zero parts.
@@ -345,7 +346,7 @@ impl BucketPair {
     }
 
     /// Returns the sizes and checksums of a source version's parts. If the source does not report them, guesses the sizes.
-    async fn fetch_source_parts(&self, key: &str, version: &RemoteVersion, count: u32) -> Vec<SourcePart> {
+    async fn fetch_or_guess_source_parts(&self, key: &str, version: &RemoteVersion, count: u32) -> Vec<SourcePart> {
         let fetch_part = |number: u32| async move {
             let request = self.source_get_request(key, version, &[("partNumber", number.to_string())], None);
             // For a HEAD, SeaweedFS reports the length of the whole object. Use a GET and leave its body unread.
@@ -392,8 +393,14 @@ impl BucketPair {
 
     /// Reads the attributes of a source version, given the headers of its GET or HEAD response, and converts them for
     /// writing the copy.
-    async fn prepare_copy(&self, key: &str, version: &RemoteVersion, response: &HeaderMap) -> Result<PreparedCopy> {
-        let mut attributes = Box::pin(self.source_version(key, &version.id).read_attributes(response, false)).await?;
+    async fn read_attributes_for_copy(
+        &self,
+        key: &str,
+        version: &RemoteVersion,
+        response: &HeaderMap,
+    ) -> Result<PreparedCopy> {
+        let mut attributes =
+            Box::pin(self.source_version(key, &version.id).parse_or_fetch_attributes(response, false)).await?;
         let dropped_locks = if self.target_has_locks { Vec::new() } else { attributes.remove_and_describe_locks() };
         let has_placeholder = self.avoids_default_retention && attributes.retention.is_none();
         if has_placeholder {
@@ -431,7 +438,7 @@ impl BucketPair {
 
     /// Removes the placeholder retention from a version that was just written, and records which of the source's
     /// attributes the copy lacks.
-    async fn finish_copy(
+    async fn clear_placeholder_and_note_losses(
         &self,
         key: &str,
         prepared: PreparedCopy,
@@ -463,7 +470,7 @@ fn guess_part_sizes(size: u64, count: u32) -> impl Iterator<Item = u64> {
 
 /// Returns the source object's checksum if a multipart upload of `parts` can reproduce it. Clears the checksums of the
 /// parts, unless the object's checksum is a composite of them.
-fn choose_upload_checksum(
+fn choose_checksum_and_clear_unused(
     object_checksum: Option<&ImportedChecksum>,
     parts: &mut [SourcePart],
 ) -> Option<ImportedChecksum> {

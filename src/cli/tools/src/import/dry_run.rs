@@ -63,7 +63,7 @@ impl DryRunPlan {
 
 /// Returns whether an existing bucket is known to belong to another user than the caller. A real import learns this by
 /// trying to create the bucket.
-pub async fn has_other_owner(store: &RemoteStore, bucket: &str) -> bool {
+pub async fn probe_has_other_owner(store: &RemoteStore, bucket: &str) -> bool {
     let acl = RemoteRequest { bucket, query: vec![("acl", String::new())], ..RemoteRequest::default() };
     let list = RemoteRequest { query: vec![("max-buckets", "1".to_owned())], ..RemoteRequest::default() };
     matches!((fetch_owner_id(store, acl).await, fetch_owner_id(store, list).await), (Ok(Some(owner)), Ok(Some(caller))) if owner != caller)

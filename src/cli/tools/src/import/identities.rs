@@ -171,7 +171,7 @@ pub(super) async fn import(
         let target_name = name_in_target(export, name, policy);
         if importer.record_outcome("policy", name, importer.import_policy(&target_name, policy).await) {
             if builtin::find_builtin_policy(&target_name).is_none() {
-                importer.report_lost_rights(&format!("policy {target_name}"), policy);
+                importer.record_lost_rights(&format!("policy {target_name}"), policy);
             }
             importer.imported_policies.insert(name, target_name);
         }
@@ -197,10 +197,10 @@ pub(super) async fn import(
             importer.import_service_account(name, account, belongs_to_root).await,
         ) && let Some(policy) = &account.session_policy
         {
-            importer.report_lost_rights(&format!("service account {name}"), policy);
+            importer.record_lost_rights(&format!("service account {name}"), policy);
         }
     }
-    importer.report_target_only().await
+    importer.record_target_only_identities().await
 }
 
 /// Returns a policy's name in the target. Built-in policies cannot be replaced, so a different policy of the same name
@@ -233,7 +233,7 @@ impl IdentityImporter<'_> {
         result.is_ok()
     }
 
-    fn report_lost_rights(&self, holder: &str, policy: &Value) {
+    fn record_lost_rights(&self, holder: &str, policy: &Value) {
         for right in describe_lost_rights(policy) {
             self.counts.omissions.add(format!("{holder}: {right}"));
         }
@@ -252,7 +252,7 @@ impl IdentityImporter<'_> {
 
     /// Returns whether the policy that is `current` in the target can stay. Earlier releases stored the `translated`
     /// policy without its buckets, which is reported but is no conflict.
-    fn can_keep_policy(&self, holder: &str, current: &Value, translated: &Value) -> bool {
+    fn accept_same_or_note_legacy_policy(&self, holder: &str, current: &Value, translated: &Value) -> bool {
         let current = normalize_policy(current);
         if current == normalize_policy(&with_bucket_statements(translated)) {
             return true;
@@ -268,7 +268,7 @@ impl IdentityImporter<'_> {
     async fn import_policy(&self, name: &str, policy: &Value) -> Result<IdentityImportOutcome> {
         let policy = &translate_minio_policy(policy, PolicyKind::Identity)?;
         let outcome = match self.admin.get_json_if_exists("info-canned-policy", &[("name", name)]).await? {
-            Some(current) if self.can_keep_policy(&format!("policy {name}"), &current, policy) => {
+            Some(current) if self.accept_same_or_note_legacy_policy(&format!("policy {name}"), &current, policy) => {
                 return Ok(IdentityImportOutcome::Unchanged);
             }
             Some(_) => self.require_overwrite_flag(&[])?,
@@ -404,7 +404,7 @@ impl IdentityImporter<'_> {
                 && (belongs_to_root || current["parentUser"] == *parent)
                 && policy.as_ref().is_ok_and(|policy| match (&current_policy, policy) {
                     (Some(current), Some(policy)) => {
-                        self.can_keep_policy(&format!("service account {name}"), current, policy)
+                        self.accept_same_or_note_legacy_policy(&format!("service account {name}"), current, policy)
                     }
                     (current, policy) => current.is_none() && policy.is_none(),
                 })
@@ -457,7 +457,7 @@ impl IdentityImporter<'_> {
 
     /// Reports the identities and policies that only the target has. They are not removed, because one that was revoked
     /// in the source since an earlier run looks like one created in the target. The operator must decide.
-    async fn report_target_only(&self) -> Result<()> {
+    async fn record_target_only_identities(&self) -> Result<()> {
         let report = |kind: &str, name: &str, grants_access: bool| {
             let line = format!("{kind} {name}: it is in the target, but not in the source");
             self.counts.record_difference(line, self.is_strict && grants_access);

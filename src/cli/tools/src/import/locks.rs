@@ -47,7 +47,10 @@ impl ImportedRetention {
 ///
 /// # Errors
 /// The store refuses to show the retention, or shows an invalid one.
-pub async fn read_retention(version: VersionRef<'_>, headers: &HeaderMap) -> Result<Option<ImportedRetention>> {
+pub async fn parse_or_fetch_retention(
+    version: VersionRef<'_>,
+    headers: &HeaderMap,
+) -> Result<Option<ImportedRetention>> {
     let [mode, until] = [LOCK_MODE_HEADER, RETAIN_UNTIL_HEADER].map(|name| header_text(headers, name));
     match ImportedRetention::parse_unexpired(mode, until) {
         Ok(retention) if !mode.is_empty() => Ok(retention),
@@ -64,7 +67,7 @@ pub async fn read_retention(version: VersionRef<'_>, headers: &HeaderMap) -> Res
 ///
 /// # Errors
 /// The store refuses to show the legal hold.
-pub async fn read_legal_hold(version: VersionRef<'_>, headers: &HeaderMap) -> Result<bool> {
+pub async fn parse_or_fetch_legal_hold(version: VersionRef<'_>, headers: &HeaderMap) -> Result<bool> {
     let mut status = header_text(headers, LEGAL_HOLD_HEADER).to_owned();
     if status.is_empty() && version.may_hide_locks {
         let fields = fetch_lock_fields(version, "legal-hold", "LegalHold", ["Status"]).await;

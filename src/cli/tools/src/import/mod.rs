@@ -80,7 +80,7 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     let ImportOptions { buckets, endpoint, .. } = &options;
     let report = options.report.as_ref().zip(options.signing_key.as_ref());
     let report = report.map(|(path, key)| SignedImportReport::create(path, key, options.read_all)).transpose()?;
-    let (source, target) = stores::connect_source_and_target(&options)?;
+    let (source, target) = stores::create_source_and_target_clients(&options)?;
     let buckets = &buckets::select_for_import(&source, buckets).await?;
     ensure_distinct_stores(&source, &target)?;
     match target.list_bucket_names().await {
@@ -103,14 +103,15 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
         consent::confirm_if_destructive(&preview, &target.endpoint(), options.overwrite)?;
     }
     let (pairs, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
-    buckets::report_target_only(&target, buckets, &options, is_minio, &counts).await;
+    buckets::record_target_only_buckets(&target, buckets, &options, is_minio, &counts).await;
     if is_minio || counts.is_from_minio.load(Relaxed) {
-        counts.omissions.add_minio_defaults(&target).await;
+        counts.omissions.add_note_if_minio_defaults_off(&target).await;
     }
     let mut report_totals = None;
     if let Some(mut report) = report {
         for pair in &pairs {
-            if let Err(error) = report.compare_bucket(pair, options.workers.into(), &counts, &bar).await {
+            if let Err(error) = report.compare_bucket_and_write_lines(pair, options.workers.into(), &counts, &bar).await
+            {
                 counts.record_failure(format!("{}: {error:#}", pair.bucket));
             }
         }
@@ -197,7 +198,7 @@ async fn import_bucket(
     let mut settings = BucketSettingsImporter::new(source, target, bucket, overwrite, is_minio);
     settings.dry_run_plan = counts.dry_run_plan.as_ref();
     if !without_settings {
-        settings.apply_before_objects(options.any_owner).await?;
+        settings.create_bucket_and_early_settings(options.any_owner).await?;
     }
     let target_exists = settings.target_exists;
     // A bucket that a dry run has not created would have the settings of the source's.
@@ -215,7 +216,7 @@ async fn import_bucket(
         counts.omissions.add(line);
     }
     if preservation == PreservationSupport::Allowed {
-        settings.warn_about_target_expirations().await;
+        settings.note_target_only_expirations().await;
     }
     let pair = BucketPair {
         source: source.clone(),
@@ -237,7 +238,7 @@ async fn import_bucket(
         settings::uses_sse_kms(source, bucket).await? || settings::uses_sse_kms(settings_store, bucket).await?;
     let worker_permits = Arc::new(Semaphore::new(workers.into()));
     let list_options =
-        if is_minio { unchanged::list_options_for_minio(&pair, quick).await } else { ImportListOptions::default() };
+        if is_minio { unchanged::probe_minio_list_options(&pair, quick).await } else { ImportListOptions::default() };
     let bucket_import = BucketImport {
         pair,
         list_options,
@@ -252,7 +253,7 @@ async fn import_bucket(
     let copy_result = bucket_import.import_objects(bar).await;
     if !without_settings {
         settings.apply_after_objects().await;
-        counts.omissions.add_uncopied_settings(source, target, bucket, product).await;
+        counts.omissions.probe_and_add_uncopied_settings(source, target, bucket, product).await;
     }
     settings.problems.iter().for_each(|description| counts.record_failure(format!("{bucket}: {description}")));
     settings.notes.iter().for_each(|description| counts.record_problem(format!("{bucket}: {description}")));

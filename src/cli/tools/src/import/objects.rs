@@ -20,7 +20,7 @@ use super::copy::{BucketPair, OverwriteGuard};
 use super::counts::ImportTotals;
 use super::dry_run::ImportAction;
 use super::list::{ImportListOptions, RemoteVersion, list_source_and_target, source_still_lists};
-use super::preserve::{PreservationSupport, prepare_to_write_on_top};
+use super::preserve::{PreservationSupport, without_outranked_lineages};
 use super::repair::DamagedCopies;
 use super::{preserve, unchanged};
 
@@ -80,7 +80,7 @@ impl BucketImport {
                 self.pair.check_reachable().await?;
                 failed_at_probe = failed;
             }
-            if !self.repair && unchanged::is_key_unchanged(&versions, &target_versions, self.quick) {
+            if !self.repair && unchanged::is_key_known_unchanged(&versions, &target_versions, self.quick) {
                 self.counts.keys.fetch_add(1, Relaxed);
                 self.counts.unchanged.fetch_add(1, Relaxed);
             } else {
@@ -115,7 +115,7 @@ impl BucketImport {
             return;
         }
         counts.keys.fetch_add(1, Relaxed);
-        let comparable_copies = &Box::pin(self.with_comparable_etags(key, versions, target_versions)).await;
+        let comparable_copies = &Box::pin(self.match_copies_and_adopt_etags(key, versions, target_versions)).await;
         let first = match plan_key_copy(versions, comparable_copies, self.overwrite) {
             KeyCopyPlan::UpToDate => versions.len(),
             KeyCopyPlan::CopyFrom(first)
@@ -130,7 +130,7 @@ impl BucketImport {
             }
         };
         let damage = match self.repair {
-            true => self.find_damage(key, &versions[..first], comparable_copies).await,
+            true => self.read_copies_and_record_damage(key, &versions[..first], comparable_copies).await,
             false => DamagedCopies::default(),
         };
         if first == versions.len() && !damage.has_damage {
@@ -144,8 +144,8 @@ impl BucketImport {
         {
             if let Some(copy) = copy.filter(|copy| !version.is_marker && is_copy_of_version(version, copy))
                 && let Some(copy) = copies_by_id.get(&copy.id)
-                && !unchanged::is_version_unchanged(version, copy)
-                && let Err(error) = self.update_attributes(key, version, copy, number == versions.len()).await
+                && !unchanged::is_version_known_unchanged(version, copy)
+                && let Err(error) = self.sync_or_report_attributes(key, version, copy, number == versions.len()).await
             {
                 counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
             }
@@ -154,7 +154,7 @@ impl BucketImport {
             self.record_if_dry_run(ImportAction::Copy, key);
         }
         let mut guard = if self.overwrite { None } else { OverwriteGuard::for_target_versions(target_versions) };
-        for version in &prepare_to_write_on_top(&versions[first..], target_versions) {
+        for version in &without_outranked_lineages(&versions[first..], target_versions) {
             let copy_result = match counts.dry_run_plan {
                 Some(_) => Ok(Some(version.size)),
                 None => self.copy_with_retries(key, version, &mut guard).await,
@@ -176,7 +176,10 @@ impl BucketImport {
     /// Deletes from the target an object key that the source did not list. First checks that the source lacks the
     /// object, because an out-of-order listing may still include the key later.
     async fn delete_from_target(&self, key: &str, target_versions: &[RemoteVersion]) -> Result<()> {
-        ensure!(!self.pair.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
+        ensure!(
+            !self.pair.probe_exists_in_source(key).await?,
+            "the source has it but did not list it, so it is not deleted"
+        );
         // This marker has no original, so it gets the time of the deletion.
         let marker = RemoteVersion { is_marker: true, ..RemoteVersion::default() };
         if !self.record_if_dry_run(ImportAction::Delete, key) {
@@ -190,7 +193,7 @@ impl BucketImport {
 
     /// Brings the metadata, tags and locks of `copy` in line with the source's `version`. Without `--overwrite`, only
     /// reports a difference, because it may come from a change in either store.
-    async fn update_attributes(
+    async fn sync_or_report_attributes(
         &self,
         key: &str,
         version: &RemoteVersion,
@@ -233,7 +236,7 @@ impl BucketImport {
             (true, _) => {}
             (false, true) => target_version.update_tags_and_locks(&current, &desired).await?,
             (false, false) => {
-                for version in prepare_to_write_on_top(std::slice::from_ref(version), std::slice::from_ref(copy)) {
+                for version in without_outranked_lineages(std::slice::from_ref(version), std::slice::from_ref(copy)) {
                     if self.copy_with_retries(key, &version, &mut None).await?.is_none() {
                         return Ok(());
                     }
@@ -271,7 +274,7 @@ impl BucketImport {
                     // The response to an earlier write may have been lost. A DELETE is retried within one attempt.
                     Some("PreconditionFailed")
                         if (attempt > 1 || version.is_marker)
-                            && self.pair.is_current_in_target(key, &version).await =>
+                            && self.pair.probe_is_current_in_target(key, &version).await =>
                     {
                         *guard = OverwriteGuard::for_target_versions(std::slice::from_ref(&version));
                         true
@@ -284,7 +287,7 @@ impl BucketImport {
                     _ => false,
                 },
             };
-            match (is_copied, self.find_replacement(key, &version).await?) {
+            match (is_copied, self.fetch_replacement_in_source(key, &version).await?) {
                 (true, None) => return Ok(Some(version.size)),
                 (true, Some(updated)) => version = updated,
                 (false, updated) => {
@@ -298,7 +301,7 @@ impl BucketImport {
 
     /// Checks whether an unversioned object or null version was overwritten in the source, and returns its replacement.
     /// Returns `None` if the version is unchanged or gone, or has a version ID of its own.
-    async fn find_replacement(&self, key: &str, version: &RemoteVersion) -> Result<Option<RemoteVersion>> {
+    async fn fetch_replacement_in_source(&self, key: &str, version: &RemoteVersion) -> Result<Option<RemoteVersion>> {
         if version.is_marker || !matches!(version.id.as_str(), "" | "null") {
             return Ok(None);
         }

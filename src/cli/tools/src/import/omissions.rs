@@ -65,7 +65,7 @@ impl ImportOmissions {
 
     /// Records the never-copied bucket settings that the source has and the target lacks, and those that cannot be
     /// read.
-    pub async fn add_uncopied_settings(
+    pub async fn probe_and_add_uncopied_settings(
         &self,
         source: &RemoteStore,
         target: &RemoteStore,
@@ -110,7 +110,7 @@ impl ImportOmissions {
     }
 
     /// Recommends the setting for MinIO's defaults, unless the target reports that it is on.
-    pub async fn add_minio_defaults(&self, target: &RemoteStore) {
+    pub async fn add_note_if_minio_defaults_off(&self, target: &RemoteStore) {
         let request =
             RemoteRequest { method: Method::GET, bucket: "_cairn", key: "admin/v1/config", ..RemoteRequest::default() };
         let config =

@@ -146,7 +146,7 @@ pub fn is_newer_in_target(versions: &[RemoteVersion], target_versions: &[RemoteV
 ///
 /// The target places a version by its lineage, and ignores one that it has. A version that would not end up on top
 /// therefore loses its lineage. So do all that follow it, because the target chooses the stamp that they must exceed.
-pub fn prepare_to_write_on_top(versions: &[RemoteVersion], target_versions: &[RemoteVersion]) -> Vec<RemoteVersion> {
+pub fn without_outranked_lineages(versions: &[RemoteVersion], target_versions: &[RemoteVersion]) -> Vec<RemoteVersion> {
     let target_versions: Vec<_> = target_versions.iter().filter_map(parse_lineage).collect();
     let mut newest_stamp = target_versions.iter().map(|lineage| lineage.stamp).max();
     let mut is_on_top = |version: &RemoteVersion| {

@@ -18,7 +18,7 @@ impl BucketImport {
     ///
     /// A copy that kept its time but not its ETag is listed like another write of the same second and size. Its lineage,
     /// or else its content, tells the two apart.
-    pub(super) async fn with_comparable_etags(
+    pub(super) async fn match_copies_and_adopt_etags(
         &self,
         key: &str,
         versions: &[RemoteVersion],
@@ -32,7 +32,7 @@ impl BucketImport {
         // Newest first, because a version that was copied twice must be recognized in its later copy.
         for copy in comparable.iter_mut().rev().filter(|copy| !copy.is_marker) {
             let candidates = unmatched.entry((copy.modified, copy.size)).or_default();
-            if let Some(index) = self.find_original(key, candidates, copy).await {
+            if let Some(index) = self.find_original_by_listing_or_hash(key, candidates, copy).await {
                 copy.etag.clone_from(&candidates.remove(index).etag);
             } else if self.has_opaque_etags && !candidates.iter().any(|version| same_lineage(version, copy).is_some()) {
                 copy.etag.clear();
@@ -42,7 +42,12 @@ impl BucketImport {
     }
 
     /// Returns the index of the candidate that `copy` was copied from.
-    async fn find_original(&self, key: &str, candidates: &[&RemoteVersion], copy: &RemoteVersion) -> Option<usize> {
+    async fn find_original_by_listing_or_hash(
+        &self,
+        key: &str,
+        candidates: &[&RemoteVersion],
+        copy: &RemoteVersion,
+    ) -> Option<usize> {
         let is_listed =
             |version: &&RemoteVersion| version.etag == copy.etag || same_lineage(version, copy) == Some(true);
         let listed_match = candidates.iter().rposition(is_listed);

@@ -33,7 +33,7 @@ impl DamagedCopies {
 impl BucketImport {
     /// Reads the target's copies of `versions` and returns the damaged ones. A damaged copy that this run may not
     /// replace is counted as a failure.
-    pub(super) async fn find_damage(
+    pub(super) async fn read_copies_and_record_damage(
         &self,
         key: &str,
         versions: &[RemoteVersion],
@@ -45,7 +45,7 @@ impl BucketImport {
             let Some(copy) = copy.filter(|copy| !version.is_marker && is_copy_of_version(version, copy)) else {
                 continue;
             };
-            match find_read_failure(self.pair.target_version(key, &copy.id), copy.size).await {
+            match download_to_detect_damage(self.pair.target_version(key, &copy.id), copy.size).await {
                 Ok(None) => continue,
                 // A new version always goes on top, so a recopied older version is the current object until the later
                 // ones are copied again too. That needs `--overwrite`.
@@ -88,7 +88,7 @@ impl BucketImport {
         let copies = pair_with_copies(versions, &target_versions);
         for (index, damaged_id) in &damage.replaceable {
             let copy = copies.get(*index).copied().flatten().context("the damaged copy was not replaced")?;
-            if let Some(cause) = find_read_failure(self.pair.target_version(key, &copy.id), copy.size).await? {
+            if let Some(cause) = download_to_detect_damage(self.pair.target_version(key, &copy.id), copy.size).await? {
                 bail!("the object was copied again, and still cannot be read: {cause:#}");
             }
             self.counts.repaired.fetch_add(1, Relaxed);
@@ -107,11 +107,11 @@ impl BucketImport {
 ///
 /// # Errors
 /// The store rejects or throttles the request, which does not show whether the version is damaged.
-async fn find_read_failure(version: VersionRef<'_>, size: u64) -> Result<Option<anyhow::Error>> {
+async fn download_to_detect_damage(version: VersionRef<'_>, size: u64) -> Result<Option<anyhow::Error>> {
     let mut failures = 0;
     let mut backoff = ThrottleBackoff::default();
     loop {
-        let Err(error) = read_to_end(version, size).await else { return Ok(None) };
+        let Err(error) = download_and_check_len(version, size).await else { return Ok(None) };
         if backoff.wait_if_throttled(&error).await {
             continue;
         }
@@ -127,7 +127,7 @@ async fn find_read_failure(version: VersionRef<'_>, size: u64) -> Result<Option<
     }
 }
 
-async fn read_to_end(version: VersionRef<'_>, size: u64) -> Result<()> {
+async fn download_and_check_len(version: VersionRef<'_>, size: u64) -> Result<()> {
     let mut response = version.store.get_once(&version.build_request(Method::GET, None), size).await?;
     let mut len = 0;
     while let Some(bytes) = response.chunk().await? {

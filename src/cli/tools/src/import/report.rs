@@ -89,7 +89,7 @@ impl SignedImportReport {
     ///
     /// # Errors
     /// A listing fails, or the report cannot be written.
-    pub(super) async fn compare_bucket(
+    pub(super) async fn compare_bucket_and_write_lines(
         &mut self,
         pair: &BucketPair,
         workers: usize,
@@ -206,7 +206,7 @@ fn version_to_json(version: &RemoteVersion) -> Value {
 }
 
 pub(super) async fn download_and_hash(version: VersionRef<'_>, size: u64) -> Result<String> {
-    let mut response = version.store.get_with_len(&version.build_request(Method::GET, None), size).await?;
+    let mut response = version.store.send_expecting_len(&version.build_request(Method::GET, None), size).await?;
     let mut hash = digest::Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await? {
         hash.update(&bytes);

@@ -83,7 +83,7 @@ impl<'a> SeaweedfsListing<'a> {
         }
         if versions.is_empty() {
             // Folders have no versions in SeaweedFS.
-            let is_lost = self.is_versioned && !key.ends_with('/') && self.pair.is_in_source(&key).await?;
+            let is_lost = self.is_versioned && !key.ends_with('/') && self.pair.probe_exists_in_source(&key).await?;
             ensure!(!is_lost, "the source has {key}, but lists no version of it");
             return Ok(Some((key, Vec::from_iter(current))));
         }

@@ -76,7 +76,7 @@ impl<'a> BucketSettingsImporter<'a> {
     /// # Errors
     /// The bucket cannot be created, or belongs to another user and `any_owner` is not set; its Object Lock state is
     /// unknown; or it would be more open or less encrypted than in the source.
-    pub async fn apply_before_objects(&mut self, any_owner: bool) -> Result<()> {
+    pub async fn create_bucket_and_early_settings(&mut self, any_owner: bool) -> Result<()> {
         let has_locks = has_object_lock(self.source, self.bucket).await?;
         match self.dry_run_plan {
             Some(dry_run_plan) => self.plan_bucket_creation(dry_run_plan, any_owner).await?,
@@ -121,7 +121,10 @@ impl<'a> BucketSettingsImporter<'a> {
             }
             result => {
                 result.context("cannot list the bucket in the target")?;
-                ensure!(any_owner || !dry_run::has_other_owner(self.target, self.bucket).await, OTHER_OWNER_MESSAGE);
+                ensure!(
+                    any_owner || !dry_run::probe_has_other_owner(self.target, self.bucket).await,
+                    OTHER_OWNER_MESSAGE
+                );
             }
         }
         Ok(())
@@ -133,7 +136,7 @@ impl<'a> BucketSettingsImporter<'a> {
 
     /// Warns if the target bucket expires objects at an age at which the source does not. Copies that keep their times
     /// may be past that age when they arrive.
-    pub async fn warn_about_target_expirations(&mut self) {
+    pub async fn note_target_only_expirations(&mut self) {
         let target_rules = read_expirations(self.target, self.bucket).await;
         if target_rules.is_empty() || target_rules.is_subset(&read_expirations(self.source, self.bucket).await) {
             return;
@@ -178,7 +181,7 @@ impl<'a> BucketSettingsImporter<'a> {
             match (self.fetch_target_setting(*setting).await, self.fetch_source_setting(*setting).await) {
                 (Ok(in_target), Ok(Some(document))) if in_target.is_none() || self.overwrite => {
                     let document = match (setting.subresource, document.strip_prefix(b"{\"ID\":")) {
-                        ("notification", _) => self.remove_unknown_events(&document),
+                        ("notification", _) => self.remove_and_note_unknown_events(&document),
                         // MinIO spells `Id` as `ID`. It is still untranslated here if MinIO is imported as a generic S3
                         // store.
                         ("policy", Some(rest)) => [b"{\"Id\":".as_slice(), rest].concat().into(),
@@ -248,7 +251,7 @@ impl<'a> BucketSettingsImporter<'a> {
     /// Removes from a notification configuration the events that Cairn never sends, since one of them would make Cairn
     /// reject the whole configuration. They are common, because `mc event add` subscribes to reads by default. A rule
     /// with no other events is left unchanged, and is rejected.
-    fn remove_unknown_events(&mut self, document: &[u8]) -> Bytes {
+    fn remove_and_note_unknown_events(&mut self, document: &[u8]) -> Bytes {
         let mut filtered = String::new();
         for rule in String::from_utf8_lossy(document).split_inclusive("Configuration>") {
             let events = rule.split("<Event>").filter_map(|rest| Some(rest.split_once("</Event>")?.0));

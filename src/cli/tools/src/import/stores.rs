@@ -9,7 +9,9 @@ use cairn_cli_common::store::RemoteStore;
 use super::arguments::ImportOptions;
 
 /// Creates the clients of the source and the target. Sends no request.
-pub(super) fn connect_source_and_target(options: &ImportOptions) -> Result<(Arc<RemoteStore>, Arc<RemoteStore>)> {
+pub(super) fn create_source_and_target_clients(
+    options: &ImportOptions,
+) -> Result<(Arc<RemoteStore>, Arc<RemoteStore>)> {
     Ok((Arc::new(create_source_client(options)?), Arc::new(options.endpoint.to_import_target()?.create_client()?)))
 }
 

@@ -1,6 +1,6 @@
 //! Decides for every bucket setting whether the import copies it or names it as not copied. No I/O.
 
-use cairn_gateway_protocol::bucket_settings::setting_names;
+use cairn_gateway_protocol::bucket_settings::setting_name_and_subresource;
 use cairn_storage_api::meta::record::BucketSetting;
 
 /// How to find out whether a bucket has a setting.
@@ -105,7 +105,9 @@ fn treatments_for(setting: BucketSetting) -> &'static [SettingTreatment] {
 /// Returns every treatment with its setting's subresource.
 fn all_treatments() -> impl Iterator<Item = (Option<&'static str>, &'static SettingTreatment)> {
     BucketSetting::ALL.into_iter().flat_map(|setting| {
-        treatments_for(setting).iter().map(move |treatment| (setting_names(setting).subresource, treatment))
+        treatments_for(setting)
+            .iter()
+            .map(move |treatment| (setting_name_and_subresource(setting).subresource, treatment))
     })
 }
 

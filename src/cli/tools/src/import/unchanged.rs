@@ -18,7 +18,7 @@ use super::settings;
 
 /// Chooses the listings for `cairn import minio`. Only that command is known to have root's keys; for others, a listing
 /// may omit tags without any sign.
-pub async fn list_options_for_minio(pair: &BucketPair, quick: bool) -> ImportListOptions {
+pub async fn probe_minio_list_options(pair: &BucketPair, quick: bool) -> ImportListOptions {
     ImportListOptions {
         // Cairn does not list legal holds.
         with_metadata: !quick && !pair.target_has_locks && !pair.source_has_locks,
@@ -30,11 +30,11 @@ pub async fn list_options_for_minio(pair: &BucketPair, quick: bool) -> ImportLis
 }
 
 /// Returns whether both stores list the same history for a key, and no version needs a request to compare it.
-pub fn is_key_unchanged(versions: &[RemoteVersion], copies: &[RemoteVersion], quick: bool) -> bool {
+pub fn is_key_known_unchanged(versions: &[RemoteVersion], copies: &[RemoteVersion], quick: bool) -> bool {
     versions.len() == copies.len()
         && versions.iter().zip(copies).all(|(version, copy)| match quick || version.is_marker {
             true => is_same_entry(version, copy),
-            false => is_version_unchanged(version, copy),
+            false => is_version_known_unchanged(version, copy),
         })
 }
 
@@ -42,7 +42,7 @@ pub fn is_key_unchanged(versions: &[RemoteVersion], copies: &[RemoteVersion], qu
 ///
 /// MinIO does not list `Expires`, but changing it also changes the modification time. Times are compared in whole
 /// seconds, so a rewrite within the same second that only adds `Expires` is missed.
-pub fn is_version_unchanged(version: &RemoteVersion, copy: &RemoteVersion) -> bool {
+pub fn is_version_known_unchanged(version: &RemoteVersion, copy: &RemoteVersion) -> bool {
     let parsed = |version: &RemoteVersion| parse_listed_metadata(version.metadata.as_deref()?);
     let Some(((headers, tags), (copy_headers, copy_tags))) = parsed(version).zip(parsed(copy)) else { return false };
     // Only a HEAD shows whether the copy has kept a multipart checksum, a storage class or a KMS key.
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn the_spelling_of_metadata_and_tags_is_not_a_change() {
         let version = version_with_metadata(&[("X-Amz-Meta-City", "Köln"), (SSE_HEADER, "AES256")], "b=1+2&a=%2B");
-        assert!(is_version_unchanged(
+        assert!(is_version_known_unchanged(
             &version,
             &version_with_metadata(&[("x-amz-meta-city", "=?UTF-8?B?S8O2bG4=?=")], "a=%2B&b=1%202")
         ));
@@ -110,7 +110,10 @@ mod tests {
             RemoteVersion { size: 1, ..plain.clone() },
             RemoteVersion { etag: "other".to_owned(), ..plain.clone() },
         ] {
-            assert!(!is_version_unchanged(&plain, &other) && !is_version_unchanged(&other, &plain), "{other:?}");
+            assert!(
+                !is_version_known_unchanged(&plain, &other) && !is_version_known_unchanged(&other, &plain),
+                "{other:?}"
+            );
         }
     }
 
@@ -119,7 +122,7 @@ mod tests {
         let multipart = RemoteVersion { etag: "0-2".to_owned(), ..version_with_metadata(&[], "") };
         for version in [RemoteVersion::default(), multipart, version_with_metadata(&[("x-amz-meta-a", "\u{fffd}")], "")]
         {
-            assert!(!is_version_unchanged(&version, &version), "{version:?}");
+            assert!(!is_version_known_unchanged(&version, &version), "{version:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry};
 
 use super::groups::shell_quote;
-use super::{ClusterFacts, ClusterProblem, advice_if_lost, join_with_commas};
+use super::{ClusterFacts, ClusterProblem, join_with_commas, removal_advice_if_allowed};
 use crate::cluster::failure::DiskFailureKind;
 use crate::cluster::report::DiskReport;
 
@@ -45,7 +45,7 @@ fn node_down_problem(facts: &ClusterFacts<'_>, node: &NodeEntry, may_remove: boo
         true => format!("Node {id} at {address}"),
         false => format!("Node {id} at {address} ({paths})"),
     };
-    let advice_if_lost = advice_if_lost(may_remove, &format!("cairn node remove {id} --force"));
+    let advice_if_lost = removal_advice_if_allowed(may_remove, &format!("cairn node remove {id} --force"));
     let is_up = |other: &&NodeEntry| facts.is_node_up(other.id);
     if let Some(successor) = facts.map().nodes.iter().filter(is_up).find(|other| other.address == *address) {
         return ClusterProblem::new(
@@ -159,7 +159,7 @@ fn diagnose_metadata_space(facts: &ClusterFacts<'_>, disk: DiskId) -> Option<Clu
 
 fn disk_down_problem(facts: &ClusterFacts<'_>, disk: DiskId, reason: &str, may_remove: bool) -> ClusterProblem {
     let cause = format!("Disk {} is down: {reason}.", facts.describe_disk(disk));
-    let advice_if_lost = advice_if_lost(may_remove, &format!("cairn disk remove {disk} --force"));
+    let advice_if_lost = removal_advice_if_allowed(may_remove, &format!("cairn disk remove {disk} --force"));
     let report = facts.disk_report(disk);
     if report.is_some_and(|report| report.replaced_by.is_some()) {
         let action = format!(

@@ -108,7 +108,7 @@ impl<'a> ClusterFacts<'a> {
     }
 
     /// Whether the controller has yet to add, move or drop a voter.
-    pub fn has_pending_changes(&self) -> bool {
+    pub fn has_planned_map_changes(&self) -> bool {
         controller::plan_next_map_with_space(self.map(), self, &SpaceByDisk::new(self.overview, self.reports)).is_some()
     }
 
@@ -240,7 +240,7 @@ impl<'a> ClusterFacts<'a> {
 }
 
 /// Returns the advice to run `command` if a node or disk is lost for good, or nothing unless `may_remove`.
-fn advice_if_lost(may_remove: bool, command: &str) -> String {
+fn removal_advice_if_allowed(may_remove: bool, command: &str) -> String {
     if may_remove { format!(" If it is lost for good, run `{command}`.") } else { String::new() }
 }
 

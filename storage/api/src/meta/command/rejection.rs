@@ -67,7 +67,7 @@ pub enum Rejection {
     #[error("the command needs a higher cluster level; run `cairn upgrade finish`")]
     LevelTooLow,
     /// The command needs a damaged block of the database. Unlike other rejections, it is not stored to serve retries;
-    /// see `GroupStore::apply_around_damage`.
+    /// see `GroupStore::apply_rejecting_damaged_commands`.
     #[error("the command needs metadata that is damaged; see `cairn status`")]
     Damaged,
     #[error(transparent)]

@@ -21,7 +21,7 @@ impl LineageSummary {
     /// Describes a version of the source, whose id is `site`. `is_covered` tells whether a rule selects it.
     pub fn from_source_version(record: &VersionRecord, site: SiteId, is_covered: bool, now_ms: UnixMillis) -> Self {
         let lineage = Lineage::from_record(record);
-        let retention = VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention;
+        let retention = VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock)).retention;
         Self {
             lineage: lineage.with_default_site(site),
             is_marker: record.is_delete_marker(),
@@ -86,7 +86,7 @@ pub fn compare_versions(
                 let copy = &target[target_index];
                 let is_weaker = source_version
                     .retention
-                    .is_some_and(|required| required.stricter_retention_for_copy(copy.retention).is_some());
+                    .is_some_and(|required| required.strictest_if_copy_is_weaker(copy.retention).is_some());
                 let revisions = [
                     (source_version.lineage.tags, copy.lineage.tags),
                     (source_version.lineage.legal_hold, copy.lineage.legal_hold),

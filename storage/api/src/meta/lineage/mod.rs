@@ -101,7 +101,9 @@ impl LabelRevision {
     pub fn for_legal_hold(time_ms: UnixMillis, attributes: &ObjectAttributes) -> Self {
         Self::new(
             time_ms,
-            u64::from(VersionLock::decode(attributes.label(VersionLabel::Lock)).legal_hold == Some(true)),
+            u64::from(
+                VersionLock::decode_or_lock_forever(attributes.label(VersionLabel::Lock)).legal_hold == Some(true),
+            ),
         )
     }
 
@@ -166,7 +168,7 @@ impl Lineage {
         let digest = (u128::from_be_bytes(record.etag.md5) >> 64) as u64;
         // Changes from before level 5 have no time. The original's values win, unless it never had a legal hold.
         let is_original = origin.is_none();
-        let had_hold = VersionLock::decode(attributes.label(VersionLabel::Lock)).legal_hold.is_some();
+        let had_hold = VersionLock::decode_or_lock_forever(attributes.label(VersionLabel::Lock)).legal_hold.is_some();
         Self {
             stamp: VersionStamp { time_ms: record.modified_ms, version, step: 0, digest },
             site: origin.map(|(site, _)| site),
@@ -202,7 +204,7 @@ impl Lineage {
     }
 
     /// Stores this lineage in a version's labels.
-    pub fn write_to_record(&self, record: &mut VersionRecord) {
+    pub fn set_as_label_on(&self, record: &mut VersionRecord) {
         record.attributes.set_label(VersionLabel::Lineage, Some(encode(LINEAGE_FORMAT, self)));
     }
 }

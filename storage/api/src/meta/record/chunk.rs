@@ -38,7 +38,7 @@ impl ChunkEntry {
 
     /// Returns an entry for the chunk's bytes without decompression, for code that only copies chunks.
     #[must_use]
-    pub fn as_stored_bytes(&self) -> Self {
+    pub fn to_entry_with_stored_len(&self) -> Self {
         Self::new(self.hash, self.compressed_len.map_or(self.len, NonZeroU32::get))
     }
 

@@ -86,7 +86,7 @@ impl VersionLock {
 
     /// Decodes the label (metadata entry) that holds a version's Object Lock state. An unreadable label locks the
     /// version forever.
-    pub fn decode(label: Option<&Bytes>) -> Self {
+    pub fn decode_or_lock_forever(label: Option<&Bytes>) -> Self {
         let Some(label) = label else { return Self::default() };
         let decoded = match &label[..] {
             [Self::FORMAT_VERSION, hold @ 0..=2, mode @ 0..=2, until @ ..] => {
@@ -127,7 +127,7 @@ impl VersionLock {
 impl Retention {
     /// Returns the later date and the stricter mode of this retention and a copy's, or `None` if the copy has both.
     /// Replication never weakens a retention, so that whoever may bypass it at one site cannot do so at the other.
-    pub fn stricter_retention_for_copy(self, copy_retention: Option<Self>) -> Option<Self> {
+    pub fn strictest_if_copy_is_weaker(self, copy_retention: Option<Self>) -> Option<Self> {
         let Some(existing) = copy_retention else { return Some(self) };
         let mode = if existing.mode == LockMode::Compliance { existing.mode } else { self.mode };
         // Some stores keep only whole seconds.

@@ -32,7 +32,7 @@ impl CommandApplier<'_> {
             default_window.since_s = self.next_second();
             self.overlay.put(self.keys.default_window(), &default_window)?;
         }
-        let saved_pass: Option<HistorySweepPass> = self.overlay.load(&self.keys.history_sweep_pass())?;
+        let saved_pass: Option<HistorySweepPass> = self.overlay.load(&self.keys.history_sweep_position_key())?;
         let from = saved_pass.map(|pass| self.keys.history(pass.next).bytes).unwrap_or_default();
         let mut is_behind = saved_pass.is_some_and(|pass| pass.is_behind);
         let row_limit = remaining.div_ceil(2);
@@ -46,19 +46,22 @@ impl CommandApplier<'_> {
                 break;
             }
             let history = stored::decode(&value, &raw)?;
-            is_behind |= self.collect_bucket_history(bucket, &history, default_window, &mut rows_left, &mut visits)?;
+            is_behind |=
+                self.run_due_snapshots_and_sweep(bucket, &history, default_window, &mut rows_left, &mut visits)?;
         }
         *remaining -= row_limit - rows_left;
         match next {
-            Some(next) => self.overlay.put(self.keys.history_sweep_pass(), &HistorySweepPass { next, is_behind })?,
-            None if saved_pass.is_some() => self.overlay.delete(self.keys.history_sweep_pass()),
+            Some(next) => {
+                self.overlay.put(self.keys.history_sweep_position_key(), &HistorySweepPass { next, is_behind })?
+            }
+            None if saved_pass.is_some() => self.overlay.delete(self.keys.history_sweep_position_key()),
             None => {}
         }
         Ok(is_behind || next.is_some())
     }
 
     /// Does what is due in one bucket, and returns whether more rows are ready to be swept.
-    fn collect_bucket_history(
+    fn run_due_snapshots_and_sweep(
         &mut self,
         bucket: BucketId,
         old_history: &BucketHistory,
@@ -103,7 +106,7 @@ impl CommandApplier<'_> {
             if *remaining == 0 {
                 return Ok(true);
             }
-            let from = self.keys.row_index_entry(bucket, *mark, key.as_bytes()).bytes;
+            let from = self.keys.row_index_key(bucket, *mark, key.as_bytes()).bytes;
             let page = self
                 .overlay
                 .scan(&self.keys.row_index_range(bucket).starting_at(from), SCAN_BATCH_LEN.min(*remaining) as usize)?;
@@ -134,7 +137,7 @@ impl CommandApplier<'_> {
                     history.sweep = Some((mark.next(), String::new()));
                     break;
                 }
-                self.sweep_history_row(history, ObjectRef::new(bucket, key), mark, snapshot)?;
+                self.move_row_to_snapshot_or_release(history, ObjectRef::new(bucket, key), mark, snapshot)?;
             }
         }
         Ok(false)
@@ -142,7 +145,7 @@ impl CommandApplier<'_> {
 
     /// Moves the row at the dead `mark` to the preceding `snapshot` if that reads it, and otherwise releases it. The
     /// rows between the two marks were swept earlier.
-    fn sweep_history_row(
+    fn move_row_to_snapshot_or_release(
         &mut self,
         history: &mut BucketHistory,
         object: ObjectRef<'_>,
@@ -153,7 +156,7 @@ impl CommandApplier<'_> {
         let row: EncodedHistoryRow =
             self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("row index", &db_key.bytes))?;
         self.delete_history_row(object, mark);
-        self.release_last_tags(object, mark, snapshot)?;
+        self.move_or_delete_last_tags(object, mark, snapshot)?;
         // Only a key's first row has a gap, and that row moves if there is a snapshot.
         self.move_or_delete_gap(object, mark, snapshot)?;
         match snapshot {

@@ -160,7 +160,7 @@ fn a_restore_keeps_locked_versions_applies_the_default_retention_and_emits_event
     let envelope = CommandEnvelope { author: Some(Box::new(EventAuthor::default())), ..rig.next_envelope(command) };
     rig.apply(vec![envelope]).remove(0).unwrap();
     assert_eq!((rig.list_keys(), rig.statistics().objects), (vec!["old".to_owned()], 3));
-    let lock = VersionLock::decode(current_record(&rig, "old").attributes.label(VersionLabel::Lock));
+    let lock = VersionLock::decode_or_lock_forever(current_record(&rig, "old").attributes.label(VersionLabel::Lock));
     assert_eq!((lock.legal_hold, lock.retention.map(|kept| kept.until_ms)), (None, Some(START_MS + 24 * HOUR_MS)));
     let QueryResponse::Events { events, .. } = rig.query(Query::Events { target: "t".to_owned(), limit: 9 }) else {
         panic!()

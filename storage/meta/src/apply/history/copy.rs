@@ -44,9 +44,9 @@ impl CommandApplier<'_> {
         let mut seen_keys = BTreeSet::new();
         require_valid(keys.len() <= MAX_HISTORY_KEYS && keys.iter().all(|copy| seen_keys.insert(&copy.key)))?;
         keys.iter().try_for_each(|copy| check_object_key(&copy.key))?;
-        let timeline = self.load_advanced_timeline(source)?;
+        let timeline = self.load_live_timeline_at_now(source)?;
         let versioning = self.require_live_bucket(bucket)?;
-        let mark = timeline.resolve_point(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
+        let mark = timeline.resolve_point_to_mark(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
         let is_lockable = self.overlay.contains(&self.keys.setting(bucket, BucketSetting::ObjectLock))?;
         let target = CopyTarget { bucket, versioning, owner, is_fork: source != bucket, is_lockable };
 
@@ -54,7 +54,7 @@ impl CommandApplier<'_> {
         for copy in keys {
             // The command adds rows only for keys that it has already read, so `timeline` stays valid for the rest.
             let source_version = self.load_version_at(&timeline, &copy.key, mark)?;
-            results.push(match self.copy_key(&target, copy, source_version) {
+            results.push(match self.copy_past_version_or_delete_key(&target, copy, source_version) {
                 Ok(copied) => Ok(copied),
                 Err(ApplyFailure::Rejected(rejection)) => Err(rejection),
                 Err(error) => return Err(error),
@@ -71,7 +71,7 @@ impl CommandApplier<'_> {
         mark: Option<HistoryMark>,
     ) -> Result<Option<VersionRecord>, MetaError> {
         let object = ObjectRef::new(timeline.bucket, key);
-        let row = mark.map(|mark| self.first_history_row(&timeline.history, object, mark)).transpose()?;
+        let row = mark.map(|mark| self.first_history_row_from_mark(&timeline.history, object, mark)).transpose()?;
         match row.flatten() {
             Some(EncodedHistoryRow(bytes)) if bytes.is_empty() => Ok(None),
             Some(EncodedHistoryRow(bytes)) => stored::decode(&bytes, key.as_bytes()).map(Some),
@@ -79,7 +79,7 @@ impl CommandApplier<'_> {
         }
     }
 
-    fn copy_key(
+    fn copy_past_version_or_delete_key(
         &mut self,
         target: &CopyTarget,
         copy: &CopyKey,
@@ -137,7 +137,7 @@ impl CommandApplier<'_> {
         if target.versioning != Versioning::Unversioned {
             return self.hide_behind_delete_marker(object, target.owner, target.versioning, Some(&old));
         }
-        self.retire_current_version(object, target.versioning, Some(&old))?;
+        self.demote_or_release_current_version(object, target.versioning, Some(&old))?;
         self.overlay.delete(self.current_version_key(object));
         self.record_delete_activity(object.bucket)?;
         Ok(DeleteOutcome::Removed { version: old.version, null: old.null, marker: false })

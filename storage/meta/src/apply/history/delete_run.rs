@@ -96,7 +96,10 @@ impl CommandApplier<'_> {
         Ok(Some((bucket, (run.writes.saturating_mul(DELETES_PER_WRITE) < run.deletes).then_some(run))))
     }
 
-    pub(in crate::apply) fn store_delete_run(&mut self, change: Option<DeleteRunChange>) -> Result<(), MetaError> {
+    pub(in crate::apply) fn put_or_clear_delete_run(
+        &mut self,
+        change: Option<DeleteRunChange>,
+    ) -> Result<(), MetaError> {
         match change {
             Some((bucket, Some(run))) => self.overlay.put(self.keys.delete_run_key(bucket), &run)?,
             Some((bucket, None)) => self.overlay.delete(self.keys.delete_run_key(bucket)),

@@ -33,7 +33,7 @@ impl CommandApplier<'_> {
         if !is_anchor(anchor.as_bytes()) || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let (mut new_keys, mut after) = self.find_new_keys_until(ObjectRef::new(bucket, anchor))?;
+        let (mut new_keys, mut after) = self.find_new_key_run_ending_at(ObjectRef::new(bucket, anchor))?;
         let Some(&(_, mark)) = new_keys.first() else { return Ok(()) };
         let from = self.current_version_key(ObjectRef::new(bucket, &after));
         let to = self.current_version_key(ObjectRef::new(bucket, anchor));
@@ -52,7 +52,7 @@ impl CommandApplier<'_> {
 
     /// Returns the consecutive keys up to `anchor` whose first row is one of absence, and the key before them, which
     /// is empty at the start of the bucket. Stops at the previous anchor.
-    fn find_new_keys_until(
+    fn find_new_key_run_ending_at(
         &self,
         ObjectRef { bucket, key: anchor }: ObjectRef<'_>,
     ) -> Result<(NewKeys, String), MetaError> {

@@ -446,13 +446,13 @@ fn stored_records_and_keys_keep_their_bytes() {
         (keys.default_window(), "81".to_owned()),
         (keys.shared_count_key(), "81 01".to_owned()),
         (keys.history_row(BUCKET, b"k\0", mark(2)), format!("82 01 {bucket} 6b00ff 0001 {at}")),
-        (keys.row_index_entry(BUCKET, mark(2), b"k\0"), format!("82 02 {bucket} {at} 6b00")),
+        (keys.row_index_key(BUCKET, mark(2), b"k\0"), format!("82 02 {bucket} {at} 6b00")),
         (keys.snapshot(BUCKET, "a"), format!("82 03 {bucket} 61")),
         (keys.snapshot_order_key(BUCKET, mark(2), "a"), format!("82 04 {bucket} fffffffffffffffd fffffffffffffffc 61")),
         (keys.schedules(BUCKET), format!("82 05 {bucket}")),
-        (keys.body_holder_count(ManifestId([0xab; 16])), format!("82 06 {}", "ab".repeat(16))),
-        (keys.annotation_holder_count(id), "82 07 0000000000000005 00000006".to_owned()),
-        (keys.history_sweep_pass(), "83".to_owned()),
+        (keys.body_holder_count_key(ManifestId([0xab; 16])), format!("82 06 {}", "ab".repeat(16))),
+        (keys.annotation_holder_count_key(id), "82 07 0000000000000005 00000006".to_owned()),
+        (keys.history_sweep_position_key(), "83".to_owned()),
     ] {
         assert_eq!(hex::encode(&key.bytes[KEY_PREFIX_LEN..]), expected.replace(' ', ""));
     }

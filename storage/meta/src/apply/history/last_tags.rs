@@ -23,7 +23,7 @@ const MAX_TAG_SETS: usize = 8;
 
 impl CommandApplier<'_> {
     /// Records the tags of a current version that is about to be removed or replaced. Its row must have been saved.
-    pub(in crate::apply) fn save_last_tags(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
+    pub(in crate::apply) fn save_last_tags_if_changed(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
         let bucket = object.bucket;
         let key = object.key.as_bytes();
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
@@ -84,7 +84,7 @@ impl CommandApplier<'_> {
     }
 
     /// Removes the record of the row at `mark`. The preceding `snapshot`, if any, gets its tags.
-    pub(super) fn release_last_tags(
+    pub(super) fn move_or_delete_last_tags(
         &mut self,
         ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,

@@ -53,7 +53,7 @@ impl CommandApplier<'_> {
 
     fn set_history_window(&mut self, bucket: BucketId, window_ms: Option<u64>) -> ApplyResult<CommandOutcome> {
         require_valid(window_ms.is_none_or(|window_ms| window_ms <= MAX_HISTORY_WINDOW_MS))?;
-        let mut timeline = self.load_advanced_timeline(bucket)?;
+        let mut timeline = self.load_live_timeline_at_now(bucket)?;
         timeline.set_window(window_ms);
         self.put_or_delete_timeline(&timeline)?;
         Ok(CommandOutcome::Done)
@@ -111,7 +111,7 @@ impl CommandApplier<'_> {
     }
 
     /// Checks that the bucket exists, and returns its timeline with the clock advanced.
-    fn load_advanced_timeline(&self, bucket: BucketId) -> ApplyResult<BucketTimeline> {
+    fn load_live_timeline_at_now(&self, bucket: BucketId) -> ApplyResult<BucketTimeline> {
         let created_ms = match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Present { record, .. }) if !record.sealed => record.created_ms,
             _ => return Err(Rejection::UnknownBucket.into()),

@@ -29,7 +29,7 @@ impl CommandApplier<'_> {
         db_key: &DbKey,
     ) -> Result<(), MetaError> {
         if db_key.cf == MetaCf::Current
-            && let Some((timeline, mark)) = self.find_unsaved_mark(object)?
+            && let Some((timeline, mark)) = self.newest_mark_if_key_unsaved(object)?
             && let Some(head) = self.save_history_row(timeline, object, mark, true)?
         {
             self.add_content_reference(&head.body, head.annotations)?;
@@ -44,30 +44,34 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         exists: bool,
     ) -> Result<bool, MetaError> {
-        let is_saved = match self.find_unsaved_mark(object)? {
+        let is_saved = match self.newest_mark_if_key_unsaved(object)? {
             Some((timeline, mark)) => self.save_history_row(timeline, object, mark, exists)?.is_some(),
             None => false,
         };
         if exists {
-            self.save_last_tags(object)?;
+            self.save_last_tags_if_changed(object)?;
         }
         Ok(is_saved)
     }
 
     /// Whether history would save the key's current version if that changed now.
     pub(in crate::apply) fn would_save_to_history(&self, object: ObjectRef<'_>) -> Result<bool, MetaError> {
-        Ok(self.find_unsaved_mark(object)?.is_some())
+        Ok(self.newest_mark_if_key_unsaved(object)?.is_some())
     }
 
     /// Returns the newest live mark, if a key has not changed since then.
-    fn find_unsaved_mark(
+    fn newest_mark_if_key_unsaved(
         &self,
         ObjectRef { bucket, key }: ObjectRef<'_>,
     ) -> Result<Option<(BucketTimeline, HistoryMark)>, MetaError> {
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
         timeline.advance_clock();
         Ok(match timeline.newest_live_mark() {
-            Some(mark) if self.first_history_row(&timeline.history, ObjectRef::new(bucket, key), mark)?.is_none() => {
+            Some(mark)
+                if self
+                    .first_history_row_from_mark(&timeline.history, ObjectRef::new(bucket, key), mark)?
+                    .is_none() =>
+            {
                 Some((timeline, mark))
             }
             _ => None,
@@ -75,7 +79,7 @@ impl CommandApplier<'_> {
     }
 
     /// Returns a key's first row at or after `mark`. Usually no later mark has rows, and then it needs no iterator.
-    pub(super) fn first_history_row(
+    pub(super) fn first_history_row_from_mark(
         &self,
         history: &BucketHistory,
         ObjectRef { bucket, key }: ObjectRef<'_>,
@@ -114,7 +118,7 @@ impl CommandApplier<'_> {
             history.schedule_sweep_from(mark);
         }
         if let Some(head) = &head {
-            self.count_history_row(history, object, HoldChange::Hold, head)?;
+            self.adjust_usage_for_history_row(history, object, HoldChange::Hold, head)?;
         }
         self.put_or_delete_timeline(&timeline)?;
         Ok(head)
@@ -127,12 +131,12 @@ impl CommandApplier<'_> {
         row: &EncodedHistoryRow,
     ) -> Result<(), MetaError> {
         self.overlay.put(self.keys.history_row(bucket, key.as_bytes(), mark), row)?;
-        self.overlay.put(self.keys.row_index_entry(bucket, mark, key.as_bytes()), &PresenceFlag)
+        self.overlay.put(self.keys.row_index_key(bucket, mark, key.as_bytes()), &PresenceFlag)
     }
 
     pub(super) fn delete_history_row(&mut self, ObjectRef { bucket, key }: ObjectRef<'_>, mark: HistoryMark) {
         self.overlay.delete(self.keys.history_row(bucket, key.as_bytes(), mark));
-        self.overlay.delete(self.keys.row_index_entry(bucket, mark, key.as_bytes()));
+        self.overlay.delete(self.keys.row_index_key(bucket, mark, key.as_bytes()));
     }
 
     /// Releases the version of a deleted row.
@@ -142,12 +146,12 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         head: &VersionHead,
     ) -> Result<(), MetaError> {
-        self.count_history_row(history, object, HoldChange::Release, head)?;
+        self.adjust_usage_for_history_row(history, object, HoldChange::Release, head)?;
         self.release_content_reference(&head.body, head.annotations)
     }
 
     /// Adjusts usage for a saved version. It counts toward quotas with its bytes, but not as an object.
-    fn count_history_row(
+    fn adjust_usage_for_history_row(
         &mut self,
         history: &mut BucketHistory,
         object: ObjectRef<'_>,
@@ -158,14 +162,14 @@ impl CommandApplier<'_> {
         let adjust = if change == HoldChange::Hold { add_saturating } else { subtract_saturating };
         adjust(&mut history.objects, objects);
         adjust(&mut history.bytes, bytes);
-        self.account_for_content(object, change, HeldContent::for_history_row(head))
+        self.adjust_usage_and_ledger(object, change, HeldContent::for_history_row(head))
     }
 
     /// Applies `HistoryCommand::Purge`. Rows go oldest first, and the last one that a command reaches stays as a row of
     /// absence if there is a later version, so that no earlier mark falls through to that.
     pub(super) fn purge_key_history(&mut self, object: ObjectRef<'_>, limit: u32) -> ApplyResult<CommandOutcome> {
         check_object_key(object.key)?;
-        let mut timeline = self.load_advanced_timeline(object.bucket)?;
+        let mut timeline = self.load_live_timeline_at_now(object.bucket)?;
         let limit = limit.clamp(1, MAX_PURGED_ROWS);
         // The first row may be the one that the previous command left.
         let rows =
@@ -180,7 +184,7 @@ impl CommandApplier<'_> {
             }
             let mark = parse_row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
             self.delete_history_row(object, mark);
-            self.release_last_tags(object, mark, None)?;
+            self.move_or_delete_last_tags(object, mark, None)?;
             self.move_or_delete_gap(object, mark, None)?;
             if let HistoryRow(Some(head)) = stored::decode::<HistoryRow<VersionHead>>(&value, &raw)? {
                 self.release_history_row(&mut timeline.history, object, &head)?;

@@ -29,7 +29,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         require_valid(is_valid_snapshot_name(&schedule.name) && schedule.name.len() <= MAX_SCHEDULE_NAME_LEN)?;
         require_valid(schedule.every_ms >= MIN_PERIOD_MS && schedule.keep >= 1)?;
-        let timeline = self.load_advanced_timeline(bucket)?;
+        let timeline = self.load_live_timeline_at_now(bucket)?;
         let StoredSchedules(mut schedules) = self.load_schedules(bucket)?;
         match schedules.iter_mut().find(|(other, _)| other.name == schedule.name) {
             Some((other, _)) => *other = schedule.clone(),
@@ -49,7 +49,7 @@ impl CommandApplier<'_> {
 
     /// Applies `HistoryCommand::DeleteSchedule`.
     pub(super) fn delete_schedule(&mut self, bucket: BucketId, name: &str) -> ApplyResult<CommandOutcome> {
-        let timeline = self.load_advanced_timeline(bucket)?;
+        let timeline = self.load_live_timeline_at_now(bucket)?;
         let StoredSchedules(mut schedules) = self.load_schedules(bucket)?;
         let index = schedules.iter().position(|(schedule, _)| schedule.name == name);
         schedules.remove(index.ok_or(Rejection::History(HistoryError::NoSuchSchedule))?);

@@ -19,11 +19,11 @@ impl CommandApplier<'_> {
         set: Option<AnnotationSet>,
     ) -> Result<(), MetaError> {
         if let Some(set) = set {
-            self.add_holder(self.keys.annotation_holder_count(set.id))?;
+            self.add_holder(self.keys.annotation_holder_count_key(set.id))?;
         }
         match body {
             StoredBody::Empty | StoredBody::DeleteMarker => Ok(()),
-            StoredBody::Inline(id) => self.add_holder(self.keys.body_holder_count(*id)),
+            StoredBody::Inline(id) => self.add_holder(self.keys.body_holder_count_key(*id)),
             StoredBody::Manifest(id) => self.reference_or_copy_body(body, *id).map(drop),
         }
     }
@@ -35,7 +35,7 @@ impl CommandApplier<'_> {
         set: Option<AnnotationSet>,
     ) -> Result<(), MetaError> {
         if let Some(set) = set
-            && !self.remove_holder(|keys| keys.annotation_holder_count(set.id))?
+            && !self.remove_holder_if_shared(|keys| keys.annotation_holder_count_key(set.id))?
         {
             self.overlay.put(self.keys.dead_annotations(set.id), &set.id)?;
         }
@@ -44,11 +44,11 @@ impl CommandApplier<'_> {
 
     /// Returns the id of a set with the annotations of `set` that the caller may change: `set` itself if the caller is
     /// its only holder, or else a copy, which replaces the caller's reference.
-    pub(in crate::apply) fn unshare_annotations(&mut self, set: VersionId) -> Result<VersionId, MetaError> {
-        if !self.remove_holder(|keys| keys.annotation_holder_count(set))? {
+    pub(in crate::apply) fn copy_annotations_if_shared(&mut self, set: VersionId) -> Result<VersionId, MetaError> {
+        if !self.remove_holder_if_shared(|keys| keys.annotation_holder_count_key(set))? {
             return Ok(set);
         }
-        let range = self.keys.annotations_with_prefix(set, "");
+        let range = self.keys.annotation_prefix_range(set, "");
         for (raw, value) in self.overlay.scan(&range, usize::MAX)? {
             let name = raw.get(range.from.len()..).and_then(|name| std::str::from_utf8(name).ok());
             let name = name.ok_or_else(|| MetaError::corrupt("annotation", &raw))?;
@@ -72,7 +72,7 @@ impl CommandApplier<'_> {
     }
 
     /// Removes a holder from the count at `count_key`, and returns whether another holder remains.
-    pub(in crate::apply) fn remove_holder(
+    pub(in crate::apply) fn remove_holder_if_shared(
         &mut self,
         count_key: impl FnOnce(&KeyBuilder) -> DbKey,
     ) -> Result<bool, MetaError> {

@@ -6,7 +6,7 @@ use cairn_storage_api::meta::history::{
 };
 use cairn_storage_base::types::{BucketId, ClusterLevel};
 
-use crate::apply::counter::subtract_or_zero;
+use crate::apply::counter::subtract_or_report_underflow;
 use crate::apply::{ApplyResult, CommandApplier, require_valid};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
@@ -29,13 +29,13 @@ impl CommandApplier<'_> {
         lifetime_ms: Option<u64>,
     ) -> ApplyResult<CommandOutcome> {
         require_valid(is_valid_snapshot_name(name) && !matches!(kind, SnapshotKind::Scheduled(_)))?;
-        let mut timeline = self.load_advanced_timeline(bucket)?;
+        let mut timeline = self.load_live_timeline_at_now(bucket)?;
         if self.overlay.contains(&self.keys.snapshot(bucket, name))? {
             return Err(Rejection::Exists.into());
         }
-        let mark = timeline.resolve_point(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
+        let mark = timeline.resolve_point_to_mark(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
         let is_full = timeline.history.snapshots.saturating_add(timeline.history.reserved) as usize >= MAX_SNAPSHOTS;
-        let replaced = if is_full { self.use_snapshot_reserve(bucket, kind)? } else { None };
+        let replaced = if is_full { self.check_reserve_and_pick_eviction(bucket, kind)? } else { None };
         let at_ms = match at {
             HistoryPoint::Now => self.timestamp_ms,
             HistoryPoint::Time(time_ms) => time_ms - time_ms % 1000,
@@ -56,7 +56,11 @@ impl CommandApplier<'_> {
 
     /// Admits a snapshot that a restore or a fork needs to a bucket that is at its limit. If the reserve is used up too,
     /// returns the snapshot to delete: the oldest of that kind, preferably one that no job reads.
-    fn use_snapshot_reserve(&self, bucket: BucketId, kind: &SnapshotKind) -> ApplyResult<Option<StoredSnapshot>> {
+    fn check_reserve_and_pick_eviction(
+        &self,
+        bucket: BucketId,
+        kind: &SnapshotKind,
+    ) -> ApplyResult<Option<StoredSnapshot>> {
         if !matches!(kind, SnapshotKind::Undo | SnapshotKind::Job) || self.committed_level()? < ClusterLevel::V5 {
             return Err(Rejection::LimitExceeded.into());
         }
@@ -72,7 +76,7 @@ impl CommandApplier<'_> {
 
     /// Applies `HistoryCommand::DeleteSnapshot`.
     pub(super) fn delete_snapshot(&mut self, bucket: BucketId, name: &str) -> ApplyResult<CommandOutcome> {
-        let mut timeline = self.load_advanced_timeline(bucket)?;
+        let mut timeline = self.load_live_timeline_at_now(bucket)?;
         let stored = self.load_snapshot(bucket, name)?;
         self.remove_snapshot(&mut timeline, &stored)?;
         if matches!(stored.snapshot.kind, SnapshotKind::Scheduled(_)) {
@@ -116,7 +120,7 @@ impl CommandApplier<'_> {
         let history = &mut timeline.history;
         self.overlay.delete(self.keys.snapshot(bucket, &snapshot.name));
         self.overlay.delete(self.keys.snapshot_order_key(bucket, *mark, &snapshot.name));
-        history.snapshots = subtract_or_zero(history.snapshots, 1);
+        history.snapshots = subtract_or_report_underflow(history.snapshots, 1);
         history.schedule_sweep_from(*mark);
         if history.newest_snapshot == Some(*mark) {
             history.newest_snapshot = self.newest_snapshot_until(bucket, *mark)?;

@@ -26,16 +26,16 @@ const MIN_SNAPSHOT_LIFETIME_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl CommandApplier<'_> {
     /// Retains a bucket that is about to be deleted, if it has a window. Returns whether it did.
-    pub(in crate::apply) fn retain_deleted_bucket(&mut self, bucket: BucketId) -> ApplyResult<bool> {
+    pub(in crate::apply) fn retain_for_undelete_if_window(&mut self, bucket: BucketId) -> ApplyResult<bool> {
         if self.committed_level()? < ClusterLevel::V5 {
             return Ok(false);
         }
-        let mut timeline = self.load_advanced_timeline(bucket)?;
+        let mut timeline = self.load_live_timeline_at_now(bucket)?;
         let run: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run_key(bucket))?;
         self.overlay.delete(self.keys.delete_run_key(bucket));
         let Some(oldest_ms) = timeline.oldest_readable_ms() else { return Ok(false) };
         let emptied_ms = match run.filter(|run| run.last_ms >= oldest_ms) {
-            Some(run) => self.snapshot_before_deletes(&mut timeline, run.first_ms.max(oldest_ms))?,
+            Some(run) => self.take_snapshot_before_deletes(&mut timeline, run.first_ms.max(oldest_ms))?,
             None => None,
         };
         let window_ms = timeline.history.window_ms.unwrap_or(timeline.default_window.window_ms);
@@ -58,13 +58,14 @@ impl CommandApplier<'_> {
     }
 
     /// Takes the snapshot at the start of the second of `time_ms`, and returns that time if it is within the window.
-    fn snapshot_before_deletes(
+    fn take_snapshot_before_deletes(
         &mut self,
         timeline: &mut BucketTimeline,
         time_ms: UnixMillis,
     ) -> Result<Option<UnixMillis>, MetaError> {
         let at_ms = time_ms - time_ms % 1000;
-        let Ok(Some(mark)) = timeline.resolve_point(&self.overlay, &self.keys, &HistoryPoint::Time(at_ms))? else {
+        let Ok(Some(mark)) = timeline.resolve_point_to_mark(&self.overlay, &self.keys, &HistoryPoint::Time(at_ms))?
+        else {
             return Ok(None);
         };
         let name = BEFORE_DELETE_SNAPSHOT.to_owned();
@@ -105,7 +106,10 @@ impl CommandApplier<'_> {
         )?;
         self.adjust_quota_share(bucket, None, usage.as_ref())?;
         if old.owner != owner {
-            self.set_quota(bucket, usage.map(|usage| usage.quota).filter(|quota| *quota != Quota::default()))?;
+            self.set_or_remove_bucket_quota(
+                bucket,
+                usage.map(|usage| usage.quota).filter(|quota| *quota != Quota::default()),
+            )?;
         }
         add_saturating(&mut self.state.statistics.buckets, 1);
 
@@ -127,7 +131,7 @@ impl CommandApplier<'_> {
             self.overlay.put(db_key, &stored)?;
         }
         // This also notes the snapshot's expiry in the history record.
-        self.put_schedules_and_prune(self.load_advanced_timeline(bucket)?, &retained.schedules)
+        self.put_schedules_and_prune(self.load_live_timeline_at_now(bucket)?, &retained.schedules)
     }
 
     /// Creates new queues for the bucket's replication rules. Unless `is_original`, it disables the rules: the bucket
@@ -139,7 +143,7 @@ impl CommandApplier<'_> {
         }
         rules.rules.iter_mut().for_each(|rule| rule.enabled &= is_original);
         let value = rules.encode();
-        self.change_replication_rules(bucket, Some(&value))?;
+        self.reconcile_queues_with_new_rules(bucket, Some(&value))?;
         Ok(self.overlay.put(self.keys.setting(bucket, BucketSetting::Replication), &StoredSetting(value))?)
     }
 

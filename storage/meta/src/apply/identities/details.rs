@@ -29,7 +29,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         if let Some(AuthorizedEntity { entity, name, path, tags, user }) = authorized {
             let current = self.load_entity_details(*entity, name)?;
-            let is_same = user.is_none() || *user == Some(self.find_user_id(name)?);
+            let is_same = user.is_none() || *user == Some(self.require_user_id(name)?);
             if !is_same || current.path != **path || tags.as_ref().is_some_and(|tags| *tags != current.tags) {
                 return Err(Rejection::PreconditionFailed.into());
             }
@@ -81,7 +81,7 @@ impl CommandApplier<'_> {
         validate_and_set_path(&mut details, path)?;
         validate_and_merge_tags(&mut details, entity, tags)?;
         if details != EntityDetails::NONE {
-            self.check_details_fit()?;
+            self.require_identity_space_left()?;
         }
         match new {
             NewEntity::User(user) => self.add_user(user)?,
@@ -94,7 +94,7 @@ impl CommandApplier<'_> {
                 self.create_policy(name, text)?
             }
         };
-        self.put_entity_details(entity, name, details)?;
+        self.put_or_clear_entity_details(entity, name, details)?;
         Ok(self.created_outcome(1))
     }
 
@@ -114,9 +114,9 @@ impl CommandApplier<'_> {
         details.tags.retain(|(key, _)| !remove.iter().any(|removed_key| entity.is_same_tag_key(key, removed_key)));
         validate_and_merge_tags(&mut details, entity, set)?;
         if !set.is_empty() {
-            self.check_details_fit()?;
+            self.require_identity_space_left()?;
         }
-        self.put_entity_details(entity, name, details)
+        self.put_or_clear_entity_details(entity, name, details)
     }
 
     /// Applies `RootCommand::Rename`: changes the name or path of a user or IAM group.
@@ -133,7 +133,7 @@ impl CommandApplier<'_> {
         if let Some(path) = new_path {
             validate_and_set_path(&mut details, path)?;
         }
-        self.check_details_fit()?;
+        self.require_identity_space_left()?;
         if new_name != name {
             if entity == IamEntityKind::User {
                 self.rename_user(name, new_name)?;
@@ -143,24 +143,24 @@ impl CommandApplier<'_> {
             }
             self.delete_entity_details(entity, name)?;
         }
-        self.put_entity_details(entity, new_name, details)
+        self.put_or_clear_entity_details(entity, new_name, details)
     }
 
     fn rename_user(&mut self, name: &str, new_name: &str) -> ApplyResult<()> {
-        if self.overlay.contains(&self.keys.user_by_name(new_name))? {
+        if self.overlay.contains(&self.keys.user_by_name_key(new_name))? {
             return Err(Rejection::Exists.into());
         }
-        let mut user = self.load_user(self.find_user_id(name)?)?;
+        let mut user = self.load_user(self.require_user_id(name)?)?;
         new_name.clone_into(&mut user.name);
         if user.display_name == name {
             new_name.clone_into(&mut user.display_name);
         }
-        self.check_user_fits(&user)?;
+        self.check_user_fits_and_save_total(&user)?;
 
         self.advance_user_epoch()?;
         self.put_user(&user)?;
-        self.overlay.delete(self.keys.user_by_name(name));
-        Ok(self.overlay.put(self.keys.user_by_name(new_name), &user.id)?)
+        self.overlay.delete(self.keys.user_by_name_key(name));
+        Ok(self.overlay.put(self.keys.user_by_name_key(new_name), &user.id)?)
     }
 
     fn rename_group(&mut self, name: &str, new_name: &str) -> ApplyResult<CommandOutcome> {
@@ -170,8 +170,8 @@ impl CommandApplier<'_> {
         let group = IamGroup { name: new_name.to_owned(), ..self.load_iam_group(name)? };
 
         for member in &group.members {
-            self.overlay.delete(self.keys.group_by_member(*member, name));
-            self.overlay.put(self.keys.group_by_member(*member, new_name), &PresenceFlag)?;
+            self.overlay.delete(self.keys.group_by_member_key(*member, name));
+            self.overlay.put(self.keys.group_by_member_key(*member, new_name), &PresenceFlag)?;
         }
         for policy in &group.policies {
             let old = self.keys.attachment(policy, PolicyHolderId::Group(name));
@@ -180,8 +180,8 @@ impl CommandApplier<'_> {
             self.overlay.delete(old);
             self.overlay.put(self.keys.attachment(policy, PolicyHolderId::Group(new_name)), &attachment)?;
         }
-        self.put_identity_record::<IamGroup>(self.keys.iam_group(name), None)?;
-        self.put_identity_with_limit(u64::MAX, self.keys.iam_group(new_name), Some(&group))
+        self.put_or_delete_identity_record::<IamGroup>(self.keys.iam_group(name), None)?;
+        self.put_or_delete_identity_within(u64::MAX, self.keys.iam_group(new_name), Some(&group))
     }
 
     /// Applies `RootCommand::AddPolicyVersion`, and returns the new version's number.
@@ -195,11 +195,11 @@ impl CommandApplier<'_> {
         let mut details = self.load_entity_details(IamEntityKind::Policy, name)?;
         require_within_limit(text.len() <= MAX_POLICY_LEN && details.other_versions.len() + 1 < MAX_POLICY_VERSIONS)?;
         let number = details.last_version.checked_add(1).ok_or(Rejection::LimitExceeded)?;
-        self.check_details_fit()?;
+        self.require_identity_space_left()?;
 
         details.last_version = number;
         details.other_versions.push(PolicyVersion { number, text: text.to_owned(), created_ms: self.timestamp_ms });
-        self.put_entity_details(IamEntityKind::Policy, name, details)?;
+        self.put_or_clear_entity_details(IamEntityKind::Policy, name, details)?;
         if as_default {
             self.set_default_policy_version(name, number)?;
         }
@@ -222,8 +222,8 @@ impl CommandApplier<'_> {
         swap(&mut other.number, &mut details.default_version);
         swap(&mut other.text, &mut policy.text);
         swap(&mut other.created_ms, &mut policy.updated_ms);
-        self.put_identity_with_limit(u64::MAX, self.keys.policy(name), Some(&policy))?;
-        self.put_entity_details(IamEntityKind::Policy, name, details)
+        self.put_or_delete_identity_within(u64::MAX, self.keys.policy(name), Some(&policy))?;
+        self.put_or_clear_entity_details(IamEntityKind::Policy, name, details)
     }
 
     /// Applies `RootCommand::RemovePolicyVersion`. The default version cannot be removed.
@@ -234,11 +234,11 @@ impl CommandApplier<'_> {
         }
         let index = details.other_versions.iter().position(|other| other.number == version);
         details.other_versions.remove(index.ok_or(Rejection::NoSuchPolicy)?);
-        self.put_entity_details(IamEntityKind::Policy, name, details)
+        self.put_or_clear_entity_details(IamEntityKind::Policy, name, details)
     }
 
     /// Applies `RootCommand::RemoveBarePolicy`: removes a policy that has only one version.
-    pub(in super::super) fn remove_bare_policy(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
+    pub(in super::super) fn remove_policy_if_single_version(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
         match self.load_entity_details(IamEntityKind::Policy, name)?.other_versions.is_empty() {
             true => self.remove_policy(name),
             false => Err(Rejection::InUse.into()),
@@ -252,7 +252,7 @@ impl CommandApplier<'_> {
         entity: IamEntityKind,
         name: &str,
     ) -> ApplyResult<CommandOutcome> {
-        self.put_entity_details(entity, name, EntityDetails::NONE)
+        self.put_or_clear_entity_details(entity, name, EntityDetails::NONE)
     }
 
     fn load_policy(&self, name: &str) -> ApplyResult<NamedPolicy> {
@@ -262,7 +262,7 @@ impl CommandApplier<'_> {
     /// Returns an IAM entity's path, tags and other details. Fails if the entity does not exist or is the root user.
     fn load_entity_details(&self, entity: IamEntityKind, name: &str) -> ApplyResult<EntityDetails> {
         match entity {
-            IamEntityKind::User => require_valid(!self.load_user(self.find_user_id(name)?)?.root)?,
+            IamEntityKind::User => require_valid(!self.load_user(self.require_user_id(name)?)?.root)?,
             IamEntityKind::Group => drop(self.load_iam_group(name)?),
             IamEntityKind::Role => drop(self.load_role(name)?),
             IamEntityKind::Policy => drop(self.load_policy(name)?),
@@ -272,18 +272,18 @@ impl CommandApplier<'_> {
         Ok(stored.map_or(EntityDetails::NONE, |(.., details)| details))
     }
 
-    fn check_details_fit(&self) -> ApplyResult<()> {
+    fn require_identity_space_left(&self) -> ApplyResult<()> {
         Ok(require_within_limit(self.load_identity_totals()?.bytes < MAX_IDENTITIES_LEN)?)
     }
 
-    fn put_entity_details(
+    fn put_or_clear_entity_details(
         &mut self,
         entity: IamEntityKind,
         name: &str,
         details: EntityDetails,
     ) -> ApplyResult<CommandOutcome> {
         let stored = (details != EntityDetails::NONE).then(|| (entity, name.to_owned(), details));
-        self.put_identity_with_limit(u64::MAX, self.keys.entity_details(entity, name), stored.as_ref())
+        self.put_or_delete_identity_within(u64::MAX, self.keys.entity_details(entity, name), stored.as_ref())
     }
 }
 

@@ -195,8 +195,8 @@ fn in_full_the_largest_possible_user_table_can_be_queried() {
                 break;
             }
             overlay.put(keys.user(user.id), &user).unwrap();
-            overlay.put(keys.user_by_name(&user.name), &user.id).unwrap();
-            overlay.put(keys.user_by_access_key(&user.access_key), &user.id).unwrap();
+            overlay.put(keys.user_by_name_key(&user.name), &user.id).unwrap();
+            overlay.put(keys.user_by_access_key_db_key(&user.access_key), &user.id).unwrap();
         }
     });
     let more = (1 << 24..).take_while(|number| root.run(RootCommand::AddUser { user: small(*number) }).is_ok());

@@ -16,7 +16,7 @@ use cairn_storage_api::seal::is_sealed;
 use cairn_storage_base::types::UserId;
 
 use super::{ApplyResult, CommandApplier, require_valid};
-use crate::apply::counter::subtract_or_zero;
+use crate::apply::counter::subtract_or_report_underflow;
 use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::schema::{DbKey, KEY_PREFIX_LEN, KeyRange, PolicyHolderId, parse_trailing_name};
@@ -39,7 +39,7 @@ impl CommandApplier<'_> {
         let text = text.to_owned();
         let updated_ms = self.timestamp_ms;
         let created_ms = old.as_ref().map_or(updated_ms, |old| old.created_ms);
-        self.put_identity_record(db_key, Some(&NamedPolicy { name, text, created_ms, updated_ms }))?;
+        self.put_or_delete_identity_record(db_key, Some(&NamedPolicy { name, text, created_ms, updated_ms }))?;
         self.update_identity_totals(|totals| totals.policies += u64::from(old.is_none()))
     }
 
@@ -61,8 +61,8 @@ impl CommandApplier<'_> {
             return Err(Rejection::InUse.into());
         }
         self.delete_entity_details(IamEntityKind::Policy, name)?;
-        self.put_identity_record::<NamedPolicy>(db_key, None)?;
-        self.update_identity_totals(|totals| totals.policies = subtract_or_zero(totals.policies, 1))
+        self.put_or_delete_identity_record::<NamedPolicy>(db_key, None)?;
+        self.update_identity_totals(|totals| totals.policies = subtract_or_report_underflow(totals.policies, 1))
     }
 
     /// Applies `RootCommand::PutGroup`: creates an IAM group.
@@ -73,7 +73,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::Exists.into());
         }
         require_within_limit(self.load_identity_totals()?.groups < MAX_IAM_GROUPS)?;
-        self.put_identity_record(
+        self.put_or_delete_identity_record(
             db_key,
             Some(&IamGroup { name: name.to_owned(), created_ms: self.timestamp_ms, ..IamGroup::default() }),
         )?;
@@ -87,14 +87,14 @@ impl CommandApplier<'_> {
             return Err(Rejection::InUse.into());
         }
         self.delete_entity_details(IamEntityKind::Group, name)?;
-        self.put_identity_record::<IamGroup>(self.keys.iam_group(name), None)?;
-        self.update_identity_totals(|totals| totals.groups = subtract_or_zero(totals.groups, 1))
+        self.put_or_delete_identity_record::<IamGroup>(self.keys.iam_group(name), None)?;
+        self.update_identity_totals(|totals| totals.groups = subtract_or_report_underflow(totals.groups, 1))
     }
 
     /// Applies `RootCommand::SetMember`: adds a user to an IAM group, or removes the user from it.
     pub(super) fn set_group_member(&mut self, group: &str, user: &str, member: bool) -> ApplyResult<CommandOutcome> {
         let group = self.load_iam_group(group)?;
-        let user = self.find_user_id(user)?;
+        let user = self.require_user_id(user)?;
         if member && !group.members.contains(&user) {
             require_within_limit(
                 self.overlay.scan(&self.keys.memberships_of(user), MAX_GROUPS_PER_USER)?.len() < MAX_GROUPS_PER_USER,
@@ -105,8 +105,8 @@ impl CommandApplier<'_> {
 
     fn add_or_remove_member(&mut self, mut group: IamGroup, user: UserId, member: bool) -> ApplyResult<CommandOutcome> {
         insert_or_remove_sorted(&mut group.members, user, member);
-        self.put_identity_record(self.keys.iam_group(&group.name), Some(&group))?;
-        let index_key = self.keys.group_by_member(user, &group.name);
+        self.put_or_delete_identity_record(self.keys.iam_group(&group.name), Some(&group))?;
+        let index_key = self.keys.group_by_member_key(user, &group.name);
         match member {
             true => self.overlay.put(index_key, &PresenceFlag)?,
             false => self.overlay.delete(index_key),
@@ -143,7 +143,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `RootCommand::SetInline`: sets or removes an inline policy.
-    pub(super) fn set_inline_policy(
+    pub(super) fn set_or_remove_inline_policy(
         &mut self,
         holder: &PolicyHolderName,
         name: &str,
@@ -166,12 +166,12 @@ impl CommandApplier<'_> {
 
     /// Applies `RootCommand::SetUserDisabled`. The root user cannot be disabled.
     pub(super) fn set_user_disabled(&mut self, user: &str, disabled: bool) -> ApplyResult<CommandOutcome> {
-        let user = self.find_user_id(user)?;
+        let user = self.require_user_id(user)?;
         require_valid(!self.load_user(user)?.root)?;
         let rights = UserRights { disabled, ..self.load_user_rights(user)? };
         let is_set = rights != UserRights::default();
         // Disabling a user must work however full the user table is.
-        self.put_identity_with_limit(u64::MAX, self.keys.user_rights(user), is_set.then_some(&rights))
+        self.put_or_delete_identity_within(u64::MAX, self.keys.user_rights(user), is_set.then_some(&rights))
     }
 
     /// Applies `RootCommand::AddKey`: gives a user an additional access key.
@@ -189,7 +189,7 @@ impl CommandApplier<'_> {
             self.overlay.scan(&self.keys.access_keys_of(key.user), MAX_KEYS_PER_USER)?.len() < MAX_KEYS_PER_USER,
         )?;
         let key = AccessKey { created_ms: self.timestamp_ms, ..key.clone() };
-        self.put_identity_record(self.keys.access_key_record(&key.access_key), Some(&key))?;
+        self.put_or_delete_identity_record(self.keys.access_key_record_key(&key.access_key), Some(&key))?;
         self.overlay.put(self.keys.access_key_by_user(key.user, &key.access_key), &PresenceFlag)?;
         Ok(CommandOutcome::Done)
     }
@@ -210,7 +210,7 @@ impl CommandApplier<'_> {
             ..old
         };
         check_access_key_limits(&key)?;
-        self.put_identity_record(self.keys.access_key_record(access_key), Some(&key))
+        self.put_or_delete_identity_record(self.keys.access_key_record_key(access_key), Some(&key))
     }
 
     /// Applies `RootCommand::RemoveKey`: removes an additional access key.
@@ -231,18 +231,18 @@ impl CommandApplier<'_> {
         let mut taken = 0;
         for ResealedSecret { access_key, old, new } in secret_keys {
             let is_old = |stored: &str| old.as_ref().map_or(!is_sealed(stored), |old| old == stored) && stored != new;
-            if let Some(id) = self.overlay.load(&self.keys.user_by_access_key(access_key))? {
+            if let Some(id) = self.overlay.load(&self.keys.user_by_access_key_db_key(access_key))? {
                 let user = self.load_user(id)?;
                 if is_old(&user.secret_key) {
                     self.advance_user_epoch()?;
                     self.put_user(&UserRecord { secret_key: new.clone(), ..user })?;
                     taken += 1;
                 }
-            } else if let Some(key) = self.overlay.load::<AccessKey>(&self.keys.access_key_record(access_key))?
+            } else if let Some(key) = self.overlay.load::<AccessKey>(&self.keys.access_key_record_key(access_key))?
                 && is_old(&key.secret_key)
             {
                 let key = AccessKey { secret_key: new.clone(), ..key };
-                self.put_identity_with_limit(u64::MAX, self.keys.access_key_record(access_key), Some(&key))?;
+                self.put_or_delete_identity_within(u64::MAX, self.keys.access_key_record_key(access_key), Some(&key))?;
                 taken += 1;
             }
         }
@@ -253,9 +253,9 @@ impl CommandApplier<'_> {
     pub(super) fn set_secret_key(&mut self, access_key: &str, secret_key: &str) -> ApplyResult<CommandOutcome> {
         require_valid(!secret_key.is_empty() && secret_key.len() <= MAX_SECRET_KEY_LEN)?;
         let secret_key = secret_key.to_owned();
-        let Some(id) = self.overlay.load::<UserId>(&self.keys.user_by_access_key(access_key))? else {
+        let Some(id) = self.overlay.load::<UserId>(&self.keys.user_by_access_key_db_key(access_key))? else {
             let key = AccessKey { secret_key, ..self.load_additional_key(access_key)? };
-            return self.put_identity_record(self.keys.access_key_record(access_key), Some(&key));
+            return self.put_or_delete_identity_record(self.keys.access_key_record_key(access_key), Some(&key));
         };
         let old = self.load_user(id)?;
         require_valid(!old.root)?;
@@ -263,7 +263,7 @@ impl CommandApplier<'_> {
             let is_longer = secret_key.len() > old.secret_key.len();
             let user = UserRecord { secret_key, ..old };
             if is_longer {
-                self.check_user_fits(&user)?;
+                self.check_user_fits_and_save_total(&user)?;
             }
             self.advance_user_epoch()?;
             self.put_user(&user)?;
@@ -274,17 +274,17 @@ impl CommandApplier<'_> {
     /// Applies `RootCommand::SetGroupDisabled`: disables or enables an IAM group's policies.
     pub(super) fn set_group_disabled(&mut self, group: &str, disabled: bool) -> ApplyResult<CommandOutcome> {
         let group = IamGroup { disabled, ..self.load_iam_group(group)? };
-        self.put_identity_record(self.keys.iam_group(&group.name), Some(&group))
+        self.put_or_delete_identity_record(self.keys.iam_group(&group.name), Some(&group))
     }
 
     fn delete_access_key(&mut self, user: UserId, access_key: &str) -> ApplyResult<CommandOutcome> {
         self.overlay.delete(self.keys.access_key_by_user(user, access_key));
-        self.put_identity_record::<AccessKey>(self.keys.access_key_record(access_key), None)
+        self.put_or_delete_identity_record::<AccessKey>(self.keys.access_key_record_key(access_key), None)
     }
 
     /// Applies `RootCommand::RemoveBareUser`: removes a user that has no policies, IAM groups or additional keys.
-    pub(super) fn remove_bare_user(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
-        let user = self.find_user_id(name)?;
+    pub(super) fn remove_user_if_nothing_attached(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
+        let user = self.require_user_id(name)?;
         let UserRights { policies, inline, .. } = self.load_user_rights(user)?;
         let is_bare = policies.is_empty()
             && inline.is_empty()
@@ -294,7 +294,7 @@ impl CommandApplier<'_> {
     }
 
     /// Removes all of a user's data except its record.
-    pub(super) fn remove_user_data(&mut self, user: UserId) -> ApplyResult<()> {
+    pub(super) fn remove_user_keys_groups_and_rights(&mut self, user: UserId) -> ApplyResult<()> {
         for access_key in self.list_indexed_names(&self.keys.access_keys_of(user))? {
             self.delete_access_key(user, &access_key)?;
         }
@@ -312,12 +312,12 @@ impl CommandApplier<'_> {
 
     /// Whether the access key is in use, as either a primary or an additional key.
     pub(super) fn is_access_key_taken(&self, access_key: &str) -> Result<bool, MetaError> {
-        Ok(self.overlay.contains(&self.keys.user_by_access_key(access_key))?
-            || self.overlay.contains(&self.keys.access_key_record(access_key))?)
+        Ok(self.overlay.contains(&self.keys.user_by_access_key_db_key(access_key))?
+            || self.overlay.contains(&self.keys.access_key_record_key(access_key))?)
     }
 
-    pub(super) fn find_user_id(&self, name: &str) -> ApplyResult<UserId> {
-        Ok(self.overlay.load(&self.keys.user_by_name(name))?.ok_or(Rejection::NoSuchUser)?)
+    pub(super) fn require_user_id(&self, name: &str) -> ApplyResult<UserId> {
+        Ok(self.overlay.load(&self.keys.user_by_name_key(name))?.ok_or(Rejection::NoSuchUser)?)
     }
 
     fn load_iam_group(&self, name: &str) -> ApplyResult<IamGroup> {
@@ -325,8 +325,8 @@ impl CommandApplier<'_> {
     }
 
     fn load_additional_key(&self, access_key: &str) -> ApplyResult<AccessKey> {
-        require_valid(!self.overlay.contains(&self.keys.user_by_access_key(access_key))?)?;
-        Ok(self.overlay.load(&self.keys.access_key_record(access_key))?.ok_or(Rejection::NoSuchAccessKey)?)
+        require_valid(!self.overlay.contains(&self.keys.user_by_access_key_db_key(access_key))?)?;
+        Ok(self.overlay.load(&self.keys.access_key_record_key(access_key))?.ok_or(Rejection::NoSuchAccessKey)?)
     }
 
     fn load_user_rights(&self, user: UserId) -> Result<UserRights, MetaError> {
@@ -335,7 +335,7 @@ impl CommandApplier<'_> {
 
     fn resolve_holder_id<'h>(&self, holder: &'h PolicyHolderName) -> ApplyResult<PolicyHolderId<'h>> {
         Ok(match holder {
-            PolicyHolderName::User(name) => PolicyHolderId::User(self.find_user_id(name)?),
+            PolicyHolderName::User(name) => PolicyHolderId::User(self.require_user_id(name)?),
             PolicyHolderName::Group(name) => PolicyHolderId::Group(name),
             PolicyHolderName::Role(name) => PolicyHolderId::Role(name),
         })
@@ -349,7 +349,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         match holder {
             PolicyHolderName::User(name) => {
-                let user = self.find_user_id(name)?;
+                let user = self.require_user_id(name)?;
                 let mut rights = self.load_user_rights(user)?;
                 change(&mut rights.policies, &mut rights.inline)?;
                 self.put_rights(user, &rights)
@@ -357,28 +357,32 @@ impl CommandApplier<'_> {
             PolicyHolderName::Group(name) => {
                 let mut group = self.load_iam_group(name)?;
                 change(&mut group.policies, &mut group.inline)?;
-                self.put_identity_record(self.keys.iam_group(name), Some(&group))
+                self.put_or_delete_identity_record(self.keys.iam_group(name), Some(&group))
             }
             PolicyHolderName::Role(name) => {
                 let mut role = self.load_role(name)?;
                 change(&mut role.policies, &mut role.inline)?;
-                self.put_identity_record(self.keys.role(name), Some(&role))
+                self.put_or_delete_identity_record(self.keys.role(name), Some(&role))
             }
         }
     }
 
     fn put_rights(&mut self, user: UserId, rights: &UserRights) -> ApplyResult<CommandOutcome> {
         let is_set = *rights != UserRights::default();
-        self.put_identity_record(self.keys.user_rights(user), is_set.then_some(rights))
+        self.put_or_delete_identity_record(self.keys.user_rights(user), is_set.then_some(rights))
     }
 
     /// Writes or deletes a user table record, unless it is unchanged. Rejects growth beyond the table's size limit;
     /// callers must make all other checks first, because a write cannot be rolled back.
-    fn put_identity_record<T: StoredValue>(&mut self, key: DbKey, value: Option<&T>) -> ApplyResult<CommandOutcome> {
-        self.put_identity_with_limit(MAX_IDENTITIES_LEN, key, value)
+    fn put_or_delete_identity_record<T: StoredValue>(
+        &mut self,
+        key: DbKey,
+        value: Option<&T>,
+    ) -> ApplyResult<CommandOutcome> {
+        self.put_or_delete_identity_within(MAX_IDENTITIES_LEN, key, value)
     }
 
-    fn put_identity_with_limit<T: StoredValue>(
+    fn put_or_delete_identity_within<T: StoredValue>(
         &mut self,
         max_bytes: u64,
         key: DbKey,
@@ -393,7 +397,7 @@ impl CommandApplier<'_> {
             |value: Option<Vec<u8>>| value.map_or(0, |value| (key.bytes.len() - KEY_PREFIX_LEN + value.len()) as u64);
         let old = len(old);
         let new = len(new);
-        let bytes = subtract_or_zero(self.load_identity_totals()?.bytes, old).saturating_add(new);
+        let bytes = subtract_or_report_underflow(self.load_identity_totals()?.bytes, old).saturating_add(new);
         require_within_limit(new <= old || bytes <= max_bytes)?;
 
         self.advance_user_epoch()?;
@@ -406,7 +410,7 @@ impl CommandApplier<'_> {
 
     /// Checks that the user's record fits within `MAX_USERS_LEN`, and initializes the running total of the size of user
     /// records.
-    pub(super) fn check_user_fits(&mut self, user: &UserRecord) -> ApplyResult<()> {
+    pub(super) fn check_user_fits_and_save_total(&mut self, user: &UserRecord) -> ApplyResult<()> {
         let users = self.total_user_bytes()?;
         require_within_limit(users + stored::encode(user)?.len() as u64 <= MAX_USERS_LEN)?;
         self.update_identity_totals(|totals| totals.users = Some(users))?;
@@ -425,22 +429,22 @@ impl CommandApplier<'_> {
     /// Writes a user's record.
     pub(super) fn put_user(&mut self, user: &UserRecord) -> Result<(), MetaError> {
         let new_len = stored::encode(user)?.len() as u64;
-        self.update_user_bytes(user.id, new_len)?;
+        self.adjust_total_user_bytes(user.id, new_len)?;
         self.overlay.put(self.keys.user(user.id), user)
     }
 
     /// Deletes a user's record.
     pub(super) fn delete_user(&mut self, user: UserId) -> Result<(), MetaError> {
-        self.update_user_bytes(user, 0)?;
+        self.adjust_total_user_bytes(user, 0)?;
         self.overlay.delete(self.keys.user(user));
         Ok(())
     }
 
-    fn update_user_bytes(&mut self, user: UserId, new_len: u64) -> Result<(), MetaError> {
+    fn adjust_total_user_bytes(&mut self, user: UserId, new_len: u64) -> Result<(), MetaError> {
         let mut totals = self.load_identity_totals()?;
         if let Some(users) = totals.users {
             let old = self.overlay.get(&self.keys.user(user))?.map_or(0, |value| value.len() as u64);
-            totals.users = Some(subtract_or_zero(users, old).saturating_add(new_len));
+            totals.users = Some(subtract_or_report_underflow(users, old).saturating_add(new_len));
             self.overlay.put(self.keys.identity_totals(), &totals)?;
         }
         Ok(())

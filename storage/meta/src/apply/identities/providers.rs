@@ -38,7 +38,7 @@ impl CommandApplier<'_> {
     pub(in super::super) fn remove_provider(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
         self.load_provider(name)?;
         self.delete_entity_details(IamEntityKind::Provider, name)?;
-        self.put_identity_record::<OidcProvider>(self.keys.provider(name), None)
+        self.put_or_delete_identity_record::<OidcProvider>(self.keys.provider(name), None)
     }
 
     pub(super) fn load_provider(&self, name: &str) -> ApplyResult<OidcProvider> {
@@ -50,6 +50,6 @@ impl CommandApplier<'_> {
         let mut texts = client_ids.iter().chain(thumbprints).chain([name]);
         require_valid(texts.all(|text| (1..=MAX_PROVIDER_TEXT_LEN).contains(&text.len())))?;
         require_within_limit(client_ids.len() <= MAX_CLIENT_IDS && thumbprints.len() <= MAX_THUMBPRINTS)?;
-        self.put_identity_record(self.keys.provider(name), Some(provider))
+        self.put_or_delete_identity_record(self.keys.provider(name), Some(provider))
     }
 }

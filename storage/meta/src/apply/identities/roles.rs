@@ -17,7 +17,7 @@ impl CommandApplier<'_> {
         if self.overlay.contains(&db_key)? {
             return Err(Rejection::Exists.into());
         }
-        self.put_identity_record(db_key, Some(&IamRole { created_ms: self.timestamp_ms, ..role.clone() }))
+        self.put_or_delete_identity_record(db_key, Some(&IamRole { created_ms: self.timestamp_ms, ..role.clone() }))
     }
 
     /// Applies `RootCommand::SetRole`: changes a role's description, trust policy or session limit.
@@ -31,7 +31,7 @@ impl CommandApplier<'_> {
             ..old
         };
         check_role_limits(&role)?;
-        self.put_identity_record(self.keys.role(name), Some(&role))
+        self.put_or_delete_identity_record(self.keys.role(name), Some(&role))
     }
 
     /// Applies `RootCommand::RemoveRole`: removes a role that has no policies.
@@ -41,7 +41,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::InUse.into());
         }
         self.delete_entity_details(IamEntityKind::Role, name)?;
-        self.put_identity_record::<IamRole>(self.keys.role(name), None)
+        self.put_or_delete_identity_record::<IamRole>(self.keys.role(name), None)
     }
 
     pub(super) fn load_role(&self, name: &str) -> ApplyResult<IamRole> {

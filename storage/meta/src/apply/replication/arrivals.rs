@@ -14,7 +14,7 @@ use crate::object_ref::ObjectRef;
 use crate::order::VersionPosition;
 
 /// Returns the command that gives a version this value.
-pub(super) fn set_metadata_command(
+pub(super) fn build_tags_or_hold_command(
     ObjectRef { bucket, key }: ObjectRef<'_>,
     version: VersionId,
     value: &ReplicatedMetadata,
@@ -32,7 +32,7 @@ pub(super) fn set_metadata_command(
 
 impl CommandApplier<'_> {
     /// Applies `Command::PutObject` or `Command::CompleteUpload` for an arrival. The upload of a repeat is aborted.
-    pub(super) fn receive_arriving_object(
+    pub(super) fn store_arrival_unless_present(
         &mut self,
         command: &Command,
         object: ObjectRef<'_>,
@@ -40,7 +40,7 @@ impl CommandApplier<'_> {
         arrival: &ReplicaArrival,
     ) -> ApplyResult<CommandOutcome> {
         self.require_committed_level(command.required_level())?;
-        if let (_, VersionPosition::Present(record)) = self.validate_arrival(object, replica, arrival)? {
+        if let (_, VersionPosition::Present(record)) = self.validate_and_position_arrival(object, replica, arrival)? {
             if let Command::CompleteUpload { upload, .. } = command {
                 self.abort_upload(object, *upload)?;
             }
@@ -52,7 +52,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `ReplicationCommand::ReceiveMarker`.
-    pub(super) fn receive_dated_marker(
+    pub(super) fn store_arriving_delete_marker(
         &mut self,
         object: ObjectRef<'_>,
         owner: UserId,
@@ -60,7 +60,7 @@ impl CommandApplier<'_> {
         replica: Option<&ReplicaProvenance>,
         arrival: &ReplicaArrival,
     ) -> ApplyResult<CommandOutcome> {
-        let (versioning, position) = self.validate_arrival(object, replica, arrival)?;
+        let (versioning, position) = self.validate_and_position_arrival(object, replica, arrival)?;
         let old = self.load_current_head(object)?;
         // A repeat finds the object hidden by its own marker.
         if !matches!(position, VersionPosition::Present(_)) {
@@ -91,7 +91,7 @@ impl CommandApplier<'_> {
     }
 
     /// `Rejection::Invalid` for a replica whose origin is malformed, or whose bucket's versioning is not enabled.
-    fn validate_arrival(
+    fn validate_and_position_arrival(
         &self,
         object: ObjectRef<'_>,
         replica: Option<&ReplicaProvenance>,
@@ -140,7 +140,7 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `ReplicationCommand::Merge`.
-    pub(super) fn merge_metadata(
+    pub(super) fn apply_remote_metadata_if_newer(
         &mut self,
         object: ObjectRef<'_>,
         version: VersionId,
@@ -157,8 +157,8 @@ impl CommandApplier<'_> {
         if !revision.supersedes(stored_revision) {
             return Ok(CommandOutcome::AlreadyReplicated(Some(version)));
         }
-        self.change_and_replicate_metadata(
-            &set_metadata_command(object, version, value),
+        self.change_metadata_and_queue_send(
+            &build_tags_or_hold_command(object, version, value),
             object,
             version,
             field,
@@ -176,7 +176,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         self.set_modified_time(object, version, modified_ms)?;
         if let Some((db_key, mut record)) = self.load_version_or_marker_by_id(object, version)? {
-            lineage.write_to_record(&mut record);
+            lineage.set_as_label_on(&mut record);
             self.overlay.put(db_key, &record)?;
         }
         Ok(CommandOutcome::Done)

@@ -83,7 +83,7 @@ impl CommandApplier<'_> {
         differences: u64,
         skips: u64,
     ) -> ApplyResult<CommandOutcome> {
-        let queue = self.find_queue_id(bucket, destination)?;
+        let queue = self.require_queue_id(bucket, destination)?;
         let mut audit = self.load_queue_audit(queue)?;
         if differences == 0 && skips == audit.skips && (audit.skipped, audit.refused) != (0, 0) {
             self.overlay.delete_range(self.keys.omissions(queue));
@@ -102,14 +102,18 @@ impl CommandApplier<'_> {
         destination: &ReplicationDestination,
         site: SiteId,
     ) -> ApplyResult<CommandOutcome> {
-        self.update_queue_audit(self.find_queue_id(bucket, destination)?, |audit| {
+        self.update_queue_audit(self.require_queue_id(bucket, destination)?, |audit| {
             audit.target_replaced |= audit.target_site.replace(site).is_some_and(|known_site| known_site != site);
         })?;
         Ok(CommandOutcome::Done)
     }
 
     /// `Rejection::SourceChanged` if no rule names the destination.
-    fn find_queue_id(&self, bucket: BucketId, destination: &ReplicationDestination) -> ApplyResult<ReplicationQueueId> {
+    fn require_queue_id(
+        &self,
+        bucket: BucketId,
+        destination: &ReplicationDestination,
+    ) -> ApplyResult<ReplicationQueueId> {
         self.require_live_bucket(bucket)?;
         let queues = self.load_replication_state(bucket)?.unwrap_or_default().queues;
         Ok(queues.iter().find(|queue| queue.destination == *destination).ok_or(Rejection::SourceChanged)?.id)

@@ -36,7 +36,7 @@ impl VersionDelta {
 
 impl CommandApplier<'_> {
     /// Applies a command that writes one version, and then marks that as a replica or queues it.
-    pub(super) fn write_and_replicate_version(
+    pub(super) fn write_version_and_queue_or_mark(
         &mut self,
         command: &Command,
         object: ObjectRef<'_>,
@@ -44,10 +44,10 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         let replica = ReplicaProvenance::from_attributes(attributes);
         if let Some(arrival) = ReplicaArrival::from_attributes(attributes) {
-            return self.receive_arriving_object(command, object, replica.as_ref(), &arrival);
+            return self.store_arrival_unless_present(command, object, replica.as_ref(), &arrival);
         }
         if let Some(replica) = replica {
-            return self.receive_replica_version(command, object, &replica);
+            return self.store_replica_unless_repeated(command, object, &replica);
         }
         let mut outcome = self.apply_command(command)?;
         let CommandOutcome::Version(record) = &mut outcome else { return Ok(outcome) };
@@ -58,8 +58,8 @@ impl CommandApplier<'_> {
         }
         if let Some(mut replication) = self.load_replication_state(object.bucket)? {
             let rules = self.load_replication_rules(object.bucket)?;
-            if self.queue_new_version(&mut replication.queues, &rules, object.key, record)? {
-                self.put_replication_state(object.bucket, &replication)?;
+            if self.queue_for_matching_destinations(&mut replication.queues, &rules, object.key, record)? {
+                self.put_or_delete_replication_state(object.bucket, &replication)?;
                 record.attributes.set_label(VersionLabel::Replication, Some(ReplicationStatus::Pending.encode()));
                 is_changed = true;
             }
@@ -71,7 +71,7 @@ impl CommandApplier<'_> {
     }
 
     /// Queues a new version or delete marker for each destination whose rules cover it. Returns whether any does.
-    fn queue_new_version(
+    fn queue_for_matching_destinations(
         &mut self,
         queues: &mut [DestinationQueue],
         rules: &ReplicationConfig,
@@ -81,7 +81,7 @@ impl CommandApplier<'_> {
         let mut is_queued = false;
         for queue in queues {
             if let Some((rule, change)) = find_sending_rule(rules, &queue.destination, key, record) {
-                self.enqueue(queue, key, record, change, rule.storage_class.as_ref())?;
+                self.enqueue_or_bump_revision(queue, key, record, change, rule.storage_class.as_ref())?;
                 is_queued = true;
             } else if is_in_rule_scope(rules, &queue.destination, key, record) {
                 self.record_omission(queue.id, key, record.version, OmissionReason::Skipped)?;
@@ -92,7 +92,7 @@ impl CommandApplier<'_> {
 
     /// Applies a command that changes `field` of a version, and queues the change. `changed_ms` is its time at the site
     /// where it was made, if that is another.
-    pub(super) fn change_and_replicate_metadata(
+    pub(super) fn change_metadata_and_queue_send(
         &mut self,
         command: &Command,
         object: ObjectRef<'_>,
@@ -113,7 +113,7 @@ impl CommandApplier<'_> {
             let may_be_forwarded =
                 changed_ms.is_none() && is_replica(&record) && record.attributes.label(VersionLabel::Lineage).is_none();
             if !may_be_forwarded || before != record && self.load_replication_state(object.bucket)?.is_some() {
-                self.record_revision(&mut record, field, changed_ms);
+                self.stamp_field_change_in_lineage(&mut record, field, changed_ms);
                 self.overlay.put(db_key, &record)?;
             }
         }
@@ -140,13 +140,13 @@ impl CommandApplier<'_> {
                 continue;
             }
             if was_sent && is_enabled || self.overlay.contains(&queue.entry_key(&self.keys, key, version))? {
-                self.enqueue(queue, key, &record, ReplicationChange::Metadata, None)?;
+                self.enqueue_or_bump_revision(queue, key, &record, ReplicationChange::Metadata, None)?;
                 is_queued = true;
             } else if is_current && !was_sent && !is_replica(&record) {
-                is_queued |= self.queue_new_version(std::slice::from_mut(queue), &rules, key, &record)?;
+                is_queued |= self.queue_for_matching_destinations(std::slice::from_mut(queue), &rules, key, &record)?;
             } else if rule.is_some() && self.is_lineage_enabled()? {
                 // The destination may have the version from an earlier queue, from an import, or as its original.
-                self.enqueue(queue, key, &record, ReplicationChange::Metadata, None)?;
+                self.enqueue_or_bump_revision(queue, key, &record, ReplicationChange::Metadata, None)?;
                 is_queued = true;
             } else if is_in_rule_scope(&rules, &queue.destination, key, &record) {
                 self.record_omission(queue.id, key, version, OmissionReason::Skipped)?;
@@ -154,7 +154,7 @@ impl CommandApplier<'_> {
         }
         if is_queued {
             self.update_replication_status(&replication.queues, object, version)?;
-            self.put_replication_state(object.bucket, &replication)?;
+            self.put_or_delete_replication_state(object.bucket, &replication)?;
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl CommandApplier<'_> {
                 let changes = targets.iter().zip(deletions).filter_map(|((target, _), deletion)| {
                     Some((target.key.as_str(), VersionDelta::from_deletion(*deletion.as_ref().ok()?)?))
                 });
-                self.queue_version_deltas(*bucket, changes)
+                self.queue_added_and_forget_removed(*bucket, changes)
             }
             (Command::History(command), CommandOutcome::History(outcome)) => {
                 let (HistoryCommand::Copy { bucket, keys, .. }, HistoryOutcome::Copied(results)) =
@@ -181,7 +181,7 @@ impl CommandApplier<'_> {
                     };
                     Some((copy.key.as_str(), change))
                 });
-                self.queue_version_deltas(*bucket, changes)
+                self.queue_added_and_forget_removed(*bucket, changes)
             }
             _ => Ok(()),
         }
@@ -193,10 +193,10 @@ impl CommandApplier<'_> {
         ObjectRef { bucket, key }: ObjectRef<'_>,
         version: VersionId,
     ) -> Result<(), MetaError> {
-        self.queue_version_deltas(bucket, [(key, VersionDelta::Added(version))].into_iter())
+        self.queue_added_and_forget_removed(bucket, [(key, VersionDelta::Added(version))].into_iter())
     }
 
-    fn queue_version_deltas<'k>(
+    fn queue_added_and_forget_removed<'k>(
         &mut self,
         bucket: BucketId,
         changes: impl Iterator<Item = (&'k str, VersionDelta)>,
@@ -209,7 +209,7 @@ impl CommandApplier<'_> {
                 VersionDelta::Added(version) => {
                     if let Some((_, record)) =
                         self.load_version_or_marker_by_id(ObjectRef::new(bucket, key), version)?
-                        && self.queue_new_version(&mut replication.queues, &rules, key, &record)?
+                        && self.queue_for_matching_destinations(&mut replication.queues, &rules, key, &record)?
                     {
                         self.update_replication_status(&replication.queues, ObjectRef::new(bucket, key), version)?;
                         is_queued = true;
@@ -224,7 +224,7 @@ impl CommandApplier<'_> {
                 }
             }
         }
-        if is_queued { self.put_replication_state(bucket, &replication) } else { Ok(()) }
+        if is_queued { self.put_or_delete_replication_state(bucket, &replication) } else { Ok(()) }
     }
 
     /// Applies a lifecycle's delete command, except to versions that are queued or that a scan has yet to examine,
@@ -240,7 +240,7 @@ impl CommandApplier<'_> {
             _ => return self.apply_command(command),
         };
         let Some(replication) = self.load_replication_state(bucket)? else {
-            return self.apply_expiration(command, bucket, &targets);
+            return self.expire_and_restamp_markers(command, bucket, &targets);
         };
         let is_queued = |(target, selector): &(&DeleteTarget, VersionSelector)| {
             self.is_awaiting_replication(&replication.queues, ObjectRef::new(bucket, &target.key), *selector)
@@ -252,7 +252,7 @@ impl CommandApplier<'_> {
             Command::ExpireVersions { targets, .. } => remove_spared(targets, &spared),
             _ => {}
         }
-        let mut results = match self.apply_expiration(&remaining_command, bucket, &targets)? {
+        let mut results = match self.expire_and_restamp_markers(&remaining_command, bucket, &targets)? {
             CommandOutcome::Deletions(results) => results.into_iter(),
             outcome => return Ok(outcome),
         };
@@ -262,7 +262,7 @@ impl CommandApplier<'_> {
             Ok(DeleteOutcome::Removed { version, .. }) => Some((target.key.as_str(), VersionDelta::Removed(*version))),
             _ => None,
         });
-        self.queue_version_deltas(bucket, removed)?;
+        self.queue_added_and_forget_removed(bucket, removed)?;
         Ok(CommandOutcome::Deletions(deletions))
     }
 

@@ -32,7 +32,7 @@ use crate::versions;
 
 impl CommandApplier<'_> {
     /// Applies an envelope's command, and queues what it changed for replication.
-    pub(super) fn apply_and_replicate(&mut self, envelope: &CommandEnvelope) -> ApplyResult<CommandOutcome> {
+    pub(super) fn apply_and_queue_replication(&mut self, envelope: &CommandEnvelope) -> ApplyResult<CommandOutcome> {
         let command = &envelope.command;
         let author = envelope.author.as_deref();
         match command {
@@ -46,29 +46,31 @@ impl CommandApplier<'_> {
                 Err(Rejection::Invalid.into())
             }
             Command::PutObject { bucket, key, attributes, .. } => {
-                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), attributes)
+                self.write_version_and_queue_or_mark(command, ObjectRef::new(*bucket, key), attributes)
             }
             Command::CompleteUpload { bucket, key, upload, .. } => {
                 let attributes = self.load_upload_attributes(ObjectRef::new(*bucket, key), *upload)?;
-                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), &attributes)
+                self.write_version_and_queue_or_mark(command, ObjectRef::new(*bucket, key), &attributes)
             }
             Command::PutObjectV1 { bucket, key, .. }
             | Command::CopyObjectV1 { bucket, key, .. }
-            | Command::CopyObject { bucket, key, .. } => {
-                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), &ObjectAttributes::default())
-            }
-            Command::PutAnnotated(put) => self.write_and_replicate_version(
+            | Command::CopyObject { bucket, key, .. } => self.write_version_and_queue_or_mark(
+                command,
+                ObjectRef::new(*bucket, key),
+                &ObjectAttributes::default(),
+            ),
+            Command::PutAnnotated(put) => self.write_version_and_queue_or_mark(
                 command,
                 ObjectRef::new(put.bucket, &put.key),
                 &ObjectAttributes::default(),
             ),
-            Command::CopyChunks(copy) => self.write_and_replicate_version(
+            Command::CopyChunks(copy) => self.write_version_and_queue_or_mark(
                 command,
                 ObjectRef::new(copy.put.bucket, &copy.put.key),
                 &ObjectAttributes::default(),
             ),
             Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, .. } => self
-                .change_and_replicate_metadata(
+                .change_metadata_and_queue_send(
                     command,
                     ObjectRef::new(*bucket, key),
                     *version,
@@ -81,7 +83,7 @@ impl CommandApplier<'_> {
                 } else {
                     ReplicatedField::Retention
                 };
-                self.change_and_replicate_metadata(command, ObjectRef::new(*bucket, key), *version, field, None)
+                self.change_metadata_and_queue_send(command, ObjectRef::new(*bucket, key), *version, field, None)
             }
             Command::DeleteVersions { bucket, .. }
                 if author.is_some_and(|author| author.way == EventOrigin::Lifecycle) =>
@@ -89,7 +91,9 @@ impl CommandApplier<'_> {
                 self.expire_unless_queued(*bucket, command)
             }
             Command::ExpireVersions { bucket, .. } => self.expire_unless_queued(*bucket, command),
-            Command::DeleteVersions { bucket, targets, .. } => self.apply_client_delete(command, *bucket, targets),
+            Command::DeleteVersions { bucket, targets, .. } => {
+                self.apply_delete_and_queue_replication(command, *bucket, targets)
+            }
             _ => {
                 let outcome = self.apply_command(command)?;
                 self.queue_key_changes(command, &outcome)?;
@@ -106,24 +110,29 @@ impl CommandApplier<'_> {
             ReplicationCommand::Serve { bucket, server, reports } => {
                 self.lease_queue_and_record_reports(*bucket, *server, reports)
             }
-            ReplicationCommand::Scan { bucket, limit } => self.scan_for_replication(*bucket, *limit),
+            ReplicationCommand::Scan { bucket, limit } => self.drain_retired_or_queue_existing(*bucket, *limit),
             ReplicationCommand::Mark { bucket, key, owner, replica } => {
-                self.receive_replica_marker(ObjectRef::new(*bucket, key), *owner, replica)
+                self.add_replica_marker_unless_repeated(ObjectRef::new(*bucket, key), *owner, replica)
             }
-            ReplicationCommand::ReceiveMarker { bucket, key, owner, condition, replica, arrival } => {
-                self.receive_dated_marker(ObjectRef::new(*bucket, key), *owner, condition, replica.as_ref(), arrival)
-            }
+            ReplicationCommand::ReceiveMarker { bucket, key, owner, condition, replica, arrival } => self
+                .store_arriving_delete_marker(
+                    ObjectRef::new(*bucket, key),
+                    *owner,
+                    condition,
+                    replica.as_ref(),
+                    arrival,
+                ),
             ReplicationCommand::Merge { bucket, key, version, revision, value } => {
-                self.merge_metadata(ObjectRef::new(*bucket, key), *version, *revision, value)
+                self.apply_remote_metadata_if_newer(ObjectRef::new(*bucket, key), *version, *revision, value)
             }
             ReplicationCommand::RestoreLineage { bucket, key, version, modified_ms, lineage } => {
                 self.restore_lineage(ObjectRef::new(*bucket, key), *version, *modified_ms, lineage)
             }
             ReplicationCommand::Resend { bucket, destination, versions } => {
-                self.resend_versions(*bucket, destination, versions)
+                self.queue_versions_for_resend(*bucket, destination, versions)
             }
             ReplicationCommand::Supersede { bucket, destination, owner, conflicts } => {
-                self.supersede_conflicts(*bucket, destination, *owner, conflicts)
+                self.restamp_and_requeue_conflicts(*bucket, destination, *owner, conflicts)
             }
             ReplicationCommand::Verified { bucket, destination, site, differences, skips } => {
                 self.record_verification(*bucket, destination, *site, *differences, *skips)
@@ -148,7 +157,7 @@ impl CommandApplier<'_> {
                 replicas::delete_marker_command(ObjectRef::new(*bucket, key), *owner)
             }
             ReplicationCommand::Merge { bucket, key, version, value, .. } if *outcome == CommandOutcome::Done => {
-                arrivals::set_metadata_command(ObjectRef::new(*bucket, key), *version, value)
+                arrivals::build_tags_or_hold_command(ObjectRef::new(*bucket, key), *version, value)
             }
             _ => return Ok(()),
         };
@@ -170,7 +179,11 @@ impl CommandApplier<'_> {
     }
 
     /// Writes a bucket's replication state, or removes it if it has no queues.
-    fn put_replication_state(&mut self, bucket: BucketId, replication: &BucketReplication) -> Result<(), MetaError> {
+    fn put_or_delete_replication_state(
+        &mut self,
+        bucket: BucketId,
+        replication: &BucketReplication,
+    ) -> Result<(), MetaError> {
         if replication.queues.is_empty() && replication.retired.is_empty() {
             self.overlay.delete(self.keys.replication_state(bucket));
             return Ok(());
@@ -184,7 +197,7 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         selector: VersionSelector,
     ) -> Result<Option<(DbKey, VersionRecord)>, MetaError> {
-        let Some(db_key) = versions::find_version_key(&self.overlay, &self.keys, object, selector)? else {
+        let Some(db_key) = versions::candidate_version_db_key(&self.overlay, &self.keys, object, selector)? else {
             return Ok(None);
         };
         Ok(self.overlay.load(&db_key)?.map(|record| (db_key, record)))

@@ -27,7 +27,7 @@ pub(super) type KeyedQueueEntry = (String, VersionId, QueuedEntry);
 impl CommandApplier<'_> {
     /// Queues a change of a version. If the version is queued already, the entry gets a new revision instead, so that
     /// the report of an attempt in flight does not remove it.
-    pub(super) fn enqueue(
+    pub(super) fn enqueue_or_bump_revision(
         &mut self,
         queue: &mut DestinationQueue,
         key: &str,
@@ -66,14 +66,14 @@ impl CommandApplier<'_> {
         change: ReplicationChange,
         storage_class: Option<&String>,
     ) -> Result<(), MetaError> {
-        self.enqueue(queue, key, record, change, storage_class)?;
+        self.enqueue_or_bump_revision(queue, key, record, change, storage_class)?;
         let db_key = queue.entry_key(&self.keys, key, record.version);
         let Some(entry) = self.overlay.load::<QueuedEntry>(&db_key)? else { return Ok(()) };
         add_saturating(&mut queue.bytes, record.size.saturating_sub(entry.size));
         self.overlay.put(db_key, &QueuedEntry { change, size: record.size, first_revision: self.log_position, ..entry })
     }
 
-    /// Removes an entry. The caller must call [`Self::update_queue_bounds`] after the last removal.
+    /// Removes an entry. The caller must call [`Self::update_bounds_and_maybe_compact`] after the last removal.
     pub(super) fn dequeue(&mut self, queue: &mut DestinationQueue, key: &str, version: VersionId, entry: &QueuedEntry) {
         self.overlay.delete(queue.entry_key(&self.keys, key, version));
         self.overlay.delete(self.keys.queue_age_key(queue.id, entry.age));
@@ -84,10 +84,10 @@ impl CommandApplier<'_> {
     }
 
     /// Finds the first and the oldest entry after removals, and starts a new generation if that is worthwhile.
-    pub(super) fn update_queue_bounds(&mut self, queue: &mut DestinationQueue) -> Result<(), MetaError> {
+    pub(super) fn update_bounds_and_maybe_compact(&mut self, queue: &mut DestinationQueue) -> Result<(), MetaError> {
         if queue.entries == 0 {
             (queue.first, queue.oldest) = (None, None);
-            return self.start_queue_generation(queue);
+            return self.move_queue_to_new_generation(queue);
         }
         if let Some(oldest) = queue.oldest {
             let ages = self.keys.queue_ages(queue.id).starting_at(self.keys.queue_age_key(queue.id, oldest).bytes);
@@ -99,13 +99,13 @@ impl CommandApplier<'_> {
         if queue.entries <= MAX_QUEUE_ENTRIES as u64
             && queue.removed >= queue.entries.saturating_add(MAX_EXCESS_TOMBSTONES)
         {
-            self.start_queue_generation(queue)?;
+            self.move_queue_to_new_generation(queue)?;
         }
         Ok(())
     }
 
     /// Moves the entries of a short queue to a key range that has no tombstones.
-    fn start_queue_generation(&mut self, queue: &mut DestinationQueue) -> Result<(), MetaError> {
+    fn move_queue_to_new_generation(&mut self, queue: &mut DestinationQueue) -> Result<(), MetaError> {
         let pairs = match queue.entries_range(&self.keys) {
             Some(range) => self.overlay.scan(&range, MAX_QUEUE_ENTRIES)?,
             None => Vec::new(),

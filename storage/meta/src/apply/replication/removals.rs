@@ -25,7 +25,7 @@ use crate::stored::replication::{DestinationQueue, OmissionReason, QueuedEntry};
 
 impl CommandApplier<'_> {
     /// Applies a client's `Command::DeleteVersions`.
-    pub(super) fn apply_client_delete(
+    pub(super) fn apply_delete_and_queue_replication(
         &mut self,
         command: &Command,
         bucket: BucketId,
@@ -51,7 +51,7 @@ impl CommandApplier<'_> {
                 }
             }
             for (key, records) in removed {
-                self.record_unreplicated_removals(ObjectRef::new(bucket, key), &records)?;
+                self.record_skipped_deletes_and_restamp(ObjectRef::new(bucket, key), &records)?;
             }
         }
         self.queue_key_changes(command, &outcome)?;
@@ -60,7 +60,7 @@ impl CommandApplier<'_> {
 
     /// Counts the removal of versions as skipped where a destination may still show one of them. An uncovered version
     /// gets a stamp after theirs, so that it can be sent again, and so that they cannot cover it by coming back.
-    fn record_unreplicated_removals(
+    fn record_skipped_deletes_and_restamp(
         &mut self,
         object: ObjectRef<'_>,
         removed: &[VersionRecord],
@@ -99,7 +99,7 @@ impl CommandApplier<'_> {
                     }
                 }
                 self.update_replication_status(&replication.queues, object, uncovered.version)?;
-                self.put_replication_state(object.bucket, &replication)?;
+                self.put_or_delete_replication_state(object.bucket, &replication)?;
             }
             Some((_, newest)) => {
                 for queue in affected {
@@ -145,7 +145,7 @@ impl CommandApplier<'_> {
 
     /// Applies a lifecycle's delete command. Its delete markers directly follow the versions that they hide, so every
     /// site gives them the same stamp, and they never cover a write that is still on its way.
-    pub(super) fn apply_expiration(
+    pub(super) fn expire_and_restamp_markers(
         &mut self,
         command: &Command,
         bucket: BucketId,

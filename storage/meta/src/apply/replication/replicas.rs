@@ -50,14 +50,14 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `Command::PutObject` or `Command::CompleteUpload` for a replica. The upload of a repeat is aborted.
-    pub(super) fn receive_replica_version(
+    pub(super) fn store_replica_unless_repeated(
         &mut self,
         command: &Command,
         object: ObjectRef<'_>,
         replica: &ReplicaProvenance,
     ) -> ApplyResult<CommandOutcome> {
         self.require_committed_level(command.required_level())?;
-        if let Some(outcome) = self.detect_repeated_replica(object, replica)? {
+        if let Some(outcome) = self.outcome_if_replica_not_newer(object, replica)? {
             if let Command::CompleteUpload { upload, .. } = command {
                 self.abort_upload(object, *upload)?;
             }
@@ -72,13 +72,13 @@ impl CommandApplier<'_> {
     }
 
     /// Applies `ReplicationCommand::Mark`.
-    pub(super) fn receive_replica_marker(
+    pub(super) fn add_replica_marker_unless_repeated(
         &mut self,
         object: ObjectRef<'_>,
         owner: UserId,
         replica: &ReplicaProvenance,
     ) -> ApplyResult<CommandOutcome> {
-        if let Some(outcome) = self.detect_repeated_replica(object, replica)? {
+        if let Some(outcome) = self.outcome_if_replica_not_newer(object, replica)? {
             return Ok(outcome);
         }
         let outcome = self.apply_command(&delete_marker_command(object, owner))?;
@@ -94,7 +94,7 @@ impl CommandApplier<'_> {
 
     /// Returns the outcome of a replica that is not newer than the key's latest one from the same source.
     /// `Rejection::Invalid` if its origin is malformed or the bucket's versioning is not enabled.
-    fn detect_repeated_replica(
+    fn outcome_if_replica_not_newer(
         &self,
         object: ObjectRef<'_>,
         replica: &ReplicaProvenance,

@@ -26,7 +26,7 @@ struct ResyncBatch {
 
 impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Resend`.
-    pub(super) fn resend_versions(
+    pub(super) fn queue_versions_for_resend(
         &mut self,
         bucket: BucketId,
         destination: &ReplicationDestination,
@@ -40,14 +40,19 @@ impl CommandApplier<'_> {
                     .key_versions(ObjectRef::new(bucket, key))
                     .load_newest()?
                     .is_some_and(|newest| newest.1.version != *version);
-                self.requeue_version(&mut resync, key, &record, is_older || *change == ReplicationChange::Metadata)?;
+                self.requeue_version_if_rule_matches(
+                    &mut resync,
+                    key,
+                    &record,
+                    is_older || *change == ReplicationChange::Metadata,
+                )?;
             }
         }
         self.save_resync_batch(&resync)
     }
 
     /// Applies `ReplicationCommand::Supersede`.
-    pub(super) fn supersede_conflicts(
+    pub(super) fn restamp_and_requeue_conflicts(
         &mut self,
         bucket: BucketId,
         destination: &ReplicationDestination,
@@ -81,13 +86,13 @@ impl CommandApplier<'_> {
             }
             if let Some(copy) = copy {
                 Lineage { tags: local.tags.max(copy.tags), legal_hold: local.legal_hold.max(copy.legal_hold), ..local }
-                    .write_to_record(&mut record);
+                    .set_as_label_on(&mut record);
                 for (field, is_later) in [
                     (ReplicatedField::Tags, copy.tags > local.tags),
                     (ReplicatedField::LegalHold, copy.legal_hold > local.legal_hold),
                 ] {
                     if is_later {
-                        self.record_revision(&mut record, field, None);
+                        self.stamp_field_change_in_lineage(&mut record, field, None);
                     }
                 }
             } else {
@@ -104,7 +109,7 @@ impl CommandApplier<'_> {
                     self.record_omission(other.id, key, version, OmissionReason::Skipped)?;
                 }
             }
-            self.requeue_version(&mut resync, key, &record, copy.is_some())?;
+            self.requeue_version_if_rule_matches(&mut resync, key, &record, copy.is_some())?;
         }
         self.save_resync_batch(&resync)
     }
@@ -129,7 +134,7 @@ impl CommandApplier<'_> {
         })
     }
 
-    fn requeue_version(
+    fn requeue_version_if_rule_matches(
         &mut self,
         resync: &mut ResyncBatch,
         key: &str,
@@ -141,7 +146,13 @@ impl CommandApplier<'_> {
             return Ok(());
         };
         if only_metadata {
-            self.enqueue(queue, key, record, ReplicationChange::Metadata, rule.storage_class.as_ref())?;
+            self.enqueue_or_bump_revision(
+                queue,
+                key,
+                record,
+                ReplicationChange::Metadata,
+                rule.storage_class.as_ref(),
+            )?;
         } else {
             self.enqueue_whole_version(queue, key, record, change, rule.storage_class.as_ref())?;
         }
@@ -150,7 +161,7 @@ impl CommandApplier<'_> {
     }
 
     fn save_resync_batch(&mut self, resync: &ResyncBatch) -> ApplyResult<CommandOutcome> {
-        self.put_replication_state(resync.bucket, &resync.replication)?;
+        self.put_or_delete_replication_state(resync.bucket, &resync.replication)?;
         Ok(CommandOutcome::Progress { taken: resync.queued_count, more: false })
     }
 }

@@ -64,7 +64,7 @@ impl CommandApplier<'_> {
     /// have changed, and include existing objects, is scanned from the start.
     ///
     /// `Rejection::LimitExceeded` if a destination is added while too many removed ones still have entries.
-    pub(in super::super) fn change_replication_rules(
+    pub(in super::super) fn reconcile_queues_with_new_rules(
         &mut self,
         bucket: BucketId,
         value: Option<&Bytes>,
@@ -112,7 +112,7 @@ impl CommandApplier<'_> {
             }
         }
         replication.queues = queues;
-        Ok(self.put_replication_state(bucket, &replication)?)
+        Ok(self.put_or_delete_replication_state(bucket, &replication)?)
     }
 }
 

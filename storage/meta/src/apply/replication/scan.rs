@@ -24,23 +24,27 @@ use crate::stored::replication::{
 
 impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Scan`: does one step of one queue's work.
-    pub(super) fn scan_for_replication(&mut self, bucket: BucketId, limit: u32) -> ApplyResult<CommandOutcome> {
+    pub(super) fn drain_retired_or_queue_existing(
+        &mut self,
+        bucket: BucketId,
+        limit: u32,
+    ) -> ApplyResult<CommandOutcome> {
         self.require_live_bucket(bucket)?;
         let Some(mut replication) = self.load_replication_state(bucket)? else {
             return Ok(CommandOutcome::Progress { taken: 0, more: false });
         };
         let limit = (limit as usize).clamp(1, MAX_QUEUE_ENTRIES);
         let taken = match replication.retired.pop() {
-            Some(queue) => self.drain_retired_queue(&mut replication, queue, limit)?,
+            Some(queue) => self.discard_retired_queue_entries(&mut replication, queue, limit)?,
             None => self.queue_existing_versions(&mut replication.queues, limit)?,
         };
-        self.put_replication_state(bucket, &replication)?;
+        self.put_or_delete_replication_state(bucket, &replication)?;
         let more = !replication.retired.is_empty() || replication.queues.iter().any(|queue| queue.scan.is_some());
         Ok(CommandOutcome::Progress { taken: u32::try_from(taken).unwrap_or(u32::MAX), more })
     }
 
     /// Removes up to `limit` entries of a retired queue, and puts the queue back unless that empties it.
-    fn drain_retired_queue(
+    fn discard_retired_queue_entries(
         &mut self,
         replication: &mut BucketReplication,
         mut queue: DestinationQueue,
@@ -54,7 +58,7 @@ impl CommandApplier<'_> {
         if queue.entries == 0 || entries.is_empty() {
             self.overlay.delete_range(self.keys.queue_records(queue.id));
         } else {
-            self.update_queue_bounds(&mut queue)?;
+            self.update_bounds_and_maybe_compact(&mut queue)?;
             replication.retired.push(queue);
         }
         Ok(entries.len())
@@ -74,7 +78,7 @@ impl CommandApplier<'_> {
         versions.truncate(limit);
         let mut queued = Vec::new();
         // Whether the destination has a newer version of the cursor's key.
-        let mut is_beneath = self.is_sent_or_offered(queue, &cursor)?;
+        let mut is_beneath = self.is_sent_or_queued_as_metadata(queue, &cursor)?;
         for (key, record) in &versions {
             if *key < cursor.key {
                 continue;
@@ -92,7 +96,7 @@ impl CommandApplier<'_> {
             }
             cursor = ReplicationScanCursor { key: key.clone(), examined: Some(record.version) };
         }
-        if is_beneath && !self.is_sent_or_offered(queue, &cursor)? {
+        if is_beneath && !self.is_sent_or_queued_as_metadata(queue, &cursor)? {
             // The next step could not tell that the key's remaining versions lie beneath one that was sent.
             cursor = ReplicationScanCursor { key: format!("{}\0", cursor.key), examined: None };
         }
@@ -104,7 +108,7 @@ impl CommandApplier<'_> {
     }
 
     /// Whether the last examined version was sent, or is queued as `ReplicationChange::Metadata`. Never below level 5.
-    fn is_sent_or_offered(
+    fn is_sent_or_queued_as_metadata(
         &self,
         queue: &DestinationQueue,
         ReplicationScanCursor { key, examined }: &ReplicationScanCursor,
@@ -146,7 +150,7 @@ impl CommandApplier<'_> {
         };
         // The destination may be the replica's source, which has lost it.
         let change = if is_beneath || is_replica(record) { ReplicationChange::Metadata } else { change };
-        self.enqueue(queue, key, record, change, rule.storage_class.as_ref())?;
+        self.enqueue_or_bump_revision(queue, key, record, change, rule.storage_class.as_ref())?;
         Ok(true)
     }
 

@@ -37,23 +37,27 @@ impl CommandApplier<'_> {
         for queue in &mut replication.queues {
             let entries = queue.entries;
             for report in reports {
-                if report.id.destination == queue.destination && self.record_send_report(queue, report)? {
+                if report.id.destination == queue.destination && self.dequeue_or_update_from_report(queue, report)? {
                     changed.push(&report.id);
                 }
             }
             if queue.entries < entries {
-                self.update_queue_bounds(queue)?;
+                self.update_bounds_and_maybe_compact(queue)?;
             }
         }
         for id in changed {
             self.update_replication_status(&replication.queues, ObjectRef::new(bucket, &id.key), id.version)?;
         }
-        self.put_replication_state(bucket, &replication)?;
+        self.put_or_delete_replication_state(bucket, &replication)?;
         Ok(CommandOutcome::Done)
     }
 
     /// Records the result of one attempt. Returns `false` if its entry is gone, or must be sent again regardless.
-    fn record_send_report(&mut self, queue: &mut DestinationQueue, report: &SendReport) -> Result<bool, MetaError> {
+    fn dequeue_or_update_from_report(
+        &mut self,
+        queue: &mut DestinationQueue,
+        report: &SendReport,
+    ) -> Result<bool, MetaError> {
         let key = report.id.key.as_str();
         let version = report.id.version;
         let db_key = queue.entry_key(&self.keys, key, version);
@@ -83,7 +87,7 @@ impl CommandApplier<'_> {
             }
             // The version changed during the attempt, so the destination may accept it now.
             SendOutcome::Refused { has_content: false, .. } if exists => return Ok(false),
-            SendOutcome::Done { .. } => self.record_delivery(queue, key, version, entry.change)?,
+            SendOutcome::Done { .. } => self.update_audit_after_delivery(queue, key, version, entry.change)?,
             _ => {}
         }
         if report.revision == entry.revision || !exists || entry.change == ReplicationChange::DeleteMarker {
@@ -105,7 +109,7 @@ impl CommandApplier<'_> {
     }
 
     /// Updates the audit for a version that has reached the destination.
-    fn record_delivery(
+    fn update_audit_after_delivery(
         &mut self,
         queue: &DestinationQueue,
         key: &str,

@@ -13,7 +13,7 @@ use crate::cluster::ballot::FormationBallot;
 use crate::cluster::identity::{self, DirectoryContents, DiskIdentity, FoundingVoter, SiblingDisk};
 
 /// Locks and takes over the directories for a node's first start, or resumes an interrupted first start.
-pub(super) fn claim_for_first_start(
+pub(super) fn lock_dirs_and_write_new_identities(
     paths: &[PathBuf],
     inspection: &DirectoryInspection,
     mode: FirstStartMode,

@@ -15,7 +15,7 @@ use cairn_storage_base::types::{
 use cairn_storage_base::{ballast, durable, runtime};
 use rustix::fs::FlockOperation;
 
-use self::first_start::claim_for_first_start;
+use self::first_start::lock_dirs_and_write_new_identities;
 use super::identity::{self, DirectoryContents, DiskIdentity, FoundingVoter, SiblingDisk};
 use super::peers::SavedClusterState;
 use super::recovery::RecoveryRecord;
@@ -40,7 +40,7 @@ impl LockedDirectory {
     ///
     /// # Errors
     /// The identity cannot be written.
-    pub fn forget_earlier_incarnations(&mut self) -> std::io::Result<()> {
+    pub fn save_only_current_incarnation(&mut self) -> std::io::Result<()> {
         let lives = self.identity.lives.split_off(self.identity.lives.len().saturating_sub(1));
         self.identity.lives = lives;
         self.identity.write(&self.path)
@@ -80,7 +80,7 @@ pub enum FirstStartMode {
 /// # Errors
 /// One of the directories must not be used; see [`StartError`].
 pub fn find_cluster_id(paths: &[PathBuf]) -> Result<Option<ClusterId>, StartError> {
-    let inspection = DirectoryInspection::inspect(paths)?;
+    let inspection = DirectoryInspection::inspect_and_reject_conflicts(paths)?;
     Ok(inspection.disk_identities().next().map(|identity| identity.cluster))
 }
 
@@ -108,11 +108,11 @@ pub fn claim_with_failure_tolerance(
     }
     reject_duplicate_paths(paths)?;
     // Inspect first without locks, so that rejected directories stay untouched, and again later under the locks.
-    let inspection = DirectoryInspection::inspect(paths)?;
+    let inspection = DirectoryInspection::inspect_and_reject_conflicts(paths)?;
     if inspection.is_formed() {
-        claim_existing(paths, &inspection)
+        claim_dirs_of_formed_cluster(paths, &inspection)
     } else {
-        claim_for_first_start(paths, &inspection, mode, failures)
+        lock_dirs_and_write_new_identities(paths, &inspection, mode, failures)
     }
 }
 
@@ -153,7 +153,7 @@ fn sibling_at(disk: DiskId, path: &Path) -> SiblingDisk {
 struct DirectoryInspection(Vec<DirectoryContents>);
 
 impl DirectoryInspection {
-    fn inspect(paths: &[PathBuf]) -> Result<Self, StartError> {
+    fn inspect_and_reject_conflicts(paths: &[PathBuf]) -> Result<Self, StartError> {
         let found = paths.iter().map(|path| identity::inspect_directory(path)).collect::<Result<Vec<_>, _>>()?;
         let inspection = Self(found);
         let mut known: Vec<(&Path, &DiskIdentity)> = Vec::new();
@@ -226,7 +226,10 @@ enum DirectoryPlan {
 }
 
 /// Locks and takes over the directories of an existing cluster: opens the usable disks and creates new ones.
-fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result<ClaimedDirectories, StartError> {
+fn claim_dirs_of_formed_cluster(
+    paths: &[PathBuf],
+    inspection: &DirectoryInspection,
+) -> Result<ClaimedDirectories, StartError> {
     let Some(mut newest) = inspection.newest_identity().cloned() else { return Err(StartError::NoDirectory) };
     remap_shifted_disks(&mut newest.siblings, paths, inspection)?;
     let mut siblings = newest.siblings.clone();
@@ -306,14 +309,14 @@ fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result
             (DirectoryPlan::Absent(reason), _) => Err(reason),
             (DirectoryPlan::Create(disk), _) => {
                 let lives = Incarnation::history_with_new_incarnation(&[], incarnation);
-                create_disk(path, &DiskIdentity { disk, lives, ..identity.clone() })
+                lock_empty_dir_and_write_identity(path, &DiskIdentity { disk, lives, ..identity.clone() })
             }
             (DirectoryPlan::Open, DirectoryContents::Disk(previous)) => {
                 let lives = Incarnation::history_with_new_incarnation(&previous.lives, incarnation);
                 let disk = previous.disk;
                 let founders = previous.founders.clone();
                 let updated = DiskIdentity { disk, founders, lives, ..identity.clone() };
-                open_disk(path, previous, updated)?
+                lock_dir_and_replace_identity(path, previous, updated)?
             }
             (DirectoryPlan::Open, _) => {
                 Err(DiskFailureKind::Unknown.with_reason("the directory changed while it was being opened"))
@@ -389,7 +392,7 @@ fn has_majorities_without(disks: &[DiskId], map: &ClusterMap, founders: &[Foundi
 }
 
 /// Turns an empty directory into a disk: locks it and writes `identity` to it.
-fn create_disk(path: &Path, identity: &DiskIdentity) -> Result<LockedDirectory, DiskFailure> {
+fn lock_empty_dir_and_write_identity(path: &Path, identity: &DiskIdentity) -> Result<LockedDirectory, DiskFailure> {
     let created = durable::create_dir(path).map_err(|error| StartError::from_io(path, &error)).and_then(|()| {
         let lock = lock_directory(path)?;
         match identity::inspect_directory(path)? {
@@ -407,7 +410,7 @@ fn create_disk(path: &Path, identity: &DiskIdentity) -> Result<LockedDirectory, 
 ///
 /// # Errors
 /// Why the directory cannot be used. Nothing was changed, unless writing the new incarnation failed.
-pub fn reclaim_directory(
+pub fn relock_and_start_new_incarnation(
     path: &Path,
     cluster: ClusterId,
     node: NodeId,
@@ -430,10 +433,10 @@ pub fn reclaim_directory(
     }
     let lives = Incarnation::history_with_new_incarnation(&identity.lives, 0);
     let updated = DiskIdentity { lives, formed: true, ..(*identity).clone() };
-    open_disk(path, &identity, updated).map_err(DiskFailure::from_system_error)?
+    lock_dir_and_replace_identity(path, &identity, updated).map_err(DiskFailure::from_system_error)?
 }
 
-/// Like [`reclaim_directory`].
+/// Like [`relock_and_start_new_incarnation`].
 ///
 /// # Errors
 /// Only the text of the failure.
@@ -443,7 +446,7 @@ pub fn rejoin_directory(
     node: NodeId,
     disks_in_use: &[DiskId],
 ) -> Result<LockedDirectory, String> {
-    reclaim_directory(path, cluster, node, disks_in_use).map_err(|failure| failure.why)
+    relock_and_start_new_incarnation(path, cluster, node, disks_in_use).map_err(|failure| failure.why)
 }
 
 /// Free space needed to write an identity file, including file system overhead, in bytes.
@@ -451,7 +454,7 @@ const IDENTITY_SPACE_BYTES: u64 = 1 << 20;
 
 /// Locks a disk's directory, checks that its identity is still `expected`, and replaces that with `updated`. The inner error
 /// means that only this disk is unusable; the outer error aborts the node's start.
-fn open_disk(
+fn lock_dir_and_replace_identity(
     path: &Path,
     expected: &DiskIdentity,
     updated: DiskIdentity,
@@ -466,7 +469,7 @@ fn open_disk(
         _ => return Err(StartError::Locked(path.to_owned())),
     }
     // If this fails, the write reports the cause.
-    let _ = ballast::release_if_short(path, 2 * IDENTITY_SPACE_BYTES);
+    let _ = ballast::delete_ballast_if_space_short(path, 2 * IDENTITY_SPACE_BYTES);
     Ok(match updated.write(path) {
         Ok(()) => Ok(LockedDirectory { path: path.to_owned(), identity: updated, _lock: lock }),
         Err(error) => Err(DiskFailure::from_system_error(error)),

@@ -113,7 +113,7 @@ impl LocalDisk {
         if last_checked.as_ref() == Some(&bytes) {
             return Ok(());
         }
-        match identity::parse(self.path(), &bytes) {
+        match identity::parse_identity_file(self.path(), &bytes) {
             Ok(DirectoryContents::Disk(identity))
                 if identity.disk == self.id()
                     && identity.current_incarnation() == self.identity().current_incarnation() => {}

@@ -51,7 +51,7 @@ impl MetadataScanner {
         let guard = finished.clone().drop_guard();
         let task = runtime::spawn_blocking(move || {
             let _guard = guard;
-            db.scan_for_damage(&stop).map_err(|error| error.to_string())?;
+            db.scan_and_record_damage(&stop).map_err(|error| error.to_string())?;
             Ok(MetadataDamage { objects: db.find_damaged_object_names(), ..db.known_damage() })
         });
         let scan = task.map(|result| result.unwrap_or_else(|error| Err(error.to_string()))).boxed().shared();

@@ -203,7 +203,7 @@ impl LocalDisk {
         let metadata = MetadataDir::locate(&directory.path).map_err(to_disk_failure)?;
         let has_metadata = metadata.database_path().try_exists().map_err(to_disk_failure)?;
         if directory.identity.lives.len() > 1 && !has_metadata {
-            directory.forget_earlier_incarnations().map_err(to_disk_failure)?;
+            directory.save_only_current_incarnation().map_err(to_disk_failure)?;
         }
         let identity = &directory.identity;
         let reserve = resources.reserve.bytes_for_path(&directory.path);
@@ -219,8 +219,8 @@ impl LocalDisk {
             ..chunk::ChunkStoreOptions::default()
         };
         // If this fails, opening the database reports the cause.
-        let _ = ballast::release_if_short(&directory.path, reserve);
-        let _ = ballast::release_if_short(&metadata.path(), metadata_reserve);
+        let _ = ballast::delete_ballast_if_space_short(&directory.path, reserve);
+        let _ = ballast::delete_ballast_if_space_short(&metadata.path(), metadata_reserve);
         let db = resources.open_db_with_reserve(identity.disk, &metadata.database_path(), metadata_reserve);
         let separate_path = metadata.is_separate().then(|| metadata.path());
         let db = db.map_err(|error| match error.is_data_loss() {
@@ -298,10 +298,10 @@ impl LocalDisk {
     /// confirmations and deletes under one epoch. A disk that is assigned the chunk in that epoch deletes it only under
     /// a later one, and starts collecting after it gave its own confirmation. In a cycle, each disk would have
     /// confirmed before the next.
-    pub async fn release_misplaced_chunk(&self, id: ChunkId, epoch: Epoch) -> Result<bool, DiskError> {
+    pub async fn delete_misplaced_unless_pinned(&self, id: ChunkId, epoch: Epoch) -> Result<bool, DiskError> {
         let _release_guard = self.release_lock.read().await;
         self.check_epoch(epoch)?;
-        if self.map.read().pins_pieces_on(self.id()) {
+        if self.map.read().out_disk_must_keep_pieces(self.id()) {
             return Ok(false);
         }
         let store = self.require_serving()?;
@@ -347,7 +347,7 @@ impl LocalDisk {
 
     /// Marks the disk as a stale copy, because other nodes have seen a newer state of it. It stops voting and serving
     /// chunks, also after a restart.
-    pub fn mark_stale_copy(&self, why: &'static str) {
+    pub fn disable_as_stale_copy(&self, why: &'static str) {
         if self.stale_copy_reason.set(why).is_err() {
             return;
         }
@@ -544,7 +544,7 @@ impl RepairService for LocalDisk {
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
-        async move { self.require_serving()?.verify_read_only(id).await }.boxed()
+        async move { self.require_serving()?.verify_without_repair(id).await }.boxed()
     }
 
     fn hold(&self, id: ChunkId, epoch: Epoch) -> BoxFuture<'_, Result<(), DiskError>> {

@@ -139,7 +139,7 @@ impl RangeService for LocalDisk {
             let deletion = |(piece, stat): (&PieceRelease, Option<ChunkStat>)| {
                 let stat = stat?;
                 let may_delete = map.layout.uses_ranges()
-                    && !map.pins_pieces_on(self.id())
+                    && !map.out_disk_must_keep_pieces(self.id())
                     && map.layout.assignment_epoch(&piece.id) == piece.epoch
                     && !map.layout.belongs_on(&piece.id, stat.len, self.id())
                     && self.range_progress.fence.piece_info(piece.id, stat).touched_ms == piece.touched_ms;

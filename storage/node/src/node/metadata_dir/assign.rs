@@ -45,9 +45,9 @@ pub fn check_settings(options: &NodeOptions) -> Result<(), StartError> {
 }
 
 /// Checks that the cluster which a new node is about to join allows metadata directories.
-pub async fn check_cluster_level(rpc: &RpcClient, map: &ClusterMap) -> Result<(), StartError> {
+pub async fn require_peers_allow_metadata_dirs(rpc: &RpcClient, map: &ClusterMap) -> Result<(), StartError> {
     for node in &map.nodes {
-        if let Ok(report) = rpc.fetch_level_report(map, node.id, None).await {
+        if let Ok(report) = rpc.raise_or_fetch_levels(map, node.id, None).await {
             let level = report.map_or(ClusterLevel::V1, |report| report.levels.active);
             return level.require(ClusterLevel::V5, FEATURE_NAME).map_err(|error| StartError::Join(error.to_string()));
         }

@@ -26,7 +26,7 @@ use cairn_storage_api::cluster::report::METADATA_DIRECTORY_PREFIX;
 use cairn_storage_base::types::ClusterLevel;
 use cairn_storage_net::cluster::identity::{self, DirectoryContents};
 
-pub use self::assign::{assign_to_new_disks, check_cluster_level, check_settings};
+pub use self::assign::{assign_to_new_disks, check_settings, require_peers_allow_metadata_dirs};
 use self::link::MetadataLink;
 pub use self::relocate::{MetadataMove, MetadataMoveKind};
 pub use self::volume::MetadataVolume;

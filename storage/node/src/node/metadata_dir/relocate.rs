@@ -65,7 +65,7 @@ impl MetadataMove {
         for planned in &moves {
             match planned.kind {
                 MetadataMoveKind::Copy { bytes } => needed += bytes + SPACE_TO_OPEN_BYTES,
-                MetadataMoveKind::Replace { .. } => planned.check_other_replicas(&moves)?,
+                MetadataMoveKind::Replace { .. } => planned.require_surviving_replicas(&moves)?,
                 MetadataMoveKind::Adopt => {}
             }
             for copy in planned.unfinished_copies().map_err(io_error)? {
@@ -149,7 +149,7 @@ impl MetadataMove {
     }
 
     /// Refuses to give up metadata if all voters of a group are in this node's unusable metadata directories.
-    fn check_other_replicas(&self, moves: &[Self]) -> Result<(), StartError> {
+    fn require_surviving_replicas(&self, moves: &[Self]) -> Result<(), StartError> {
         let siblings = &self.identity.siblings;
         let mut paths: Vec<PathBuf> = siblings.iter().map(|sibling| sibling.path.clone()).collect();
         paths.push(self.source.data_dir.clone());
@@ -202,7 +202,7 @@ impl MetadataMove {
         target.increment_open_count()?;
         // A replacement is no copy, so it supersedes nothing.
         if !matches!(self.kind, MetadataMoveKind::Replace { .. }) {
-            remove_original(&mut target)?;
+            delete_moved_metadata_source(&mut target)?;
         }
         Ok(target.path())
     }
@@ -213,7 +213,7 @@ impl MetadataMove {
         let path = link::create_metadata_dir(&self.root, self.identity.disk)?;
         let mut link = MetadataLink::new(data_dir, relative_to_data_dir(data_dir, &path));
         if matches!(self.kind, MetadataMoveKind::Copy { .. }) {
-            remove_original(&mut self.source.clone())?;
+            delete_moved_metadata_source(&mut self.source.clone())?;
             for (from, name) in [(self.source.database_path(), META_DIR), (self.source.index_path(), INDEX_DIR)] {
                 if from.try_exists()? {
                     copy_and_verify_tree(&from, &path.join(name))?;
@@ -278,7 +278,7 @@ fn relative_to_data_dir(data_dir: &Path, path: &Path) -> PathBuf {
 }
 
 /// Deletes the metadata from which `moved` was copied, if any is left.
-fn remove_original(moved: &mut MetadataDir) -> io::Result<()> {
+fn delete_moved_metadata_source(moved: &mut MetadataDir) -> io::Result<()> {
     let Some(link) = &mut moved.link else { return Ok(()) };
     // One copy of the link may be missing, or may still name the original.
     link.write(&moved.data_dir)?;

@@ -84,7 +84,7 @@ fn a_snapshot_of_a_directory_in_use_becomes_stale() {
     let volume = MetadataVolume::open(MetadataDir::locate(&disk).unwrap(), id, 1 << 20).unwrap().unwrap();
     copy_and_verify_tree(&path, &b).unwrap();
     for intervals in 1..=3 {
-        volume.renew_if_due(Instant::now() + RENEWAL_INTERVAL * intervals).unwrap();
+        volume.increment_open_count_if_due(Instant::now() + RENEWAL_INTERVAL * intervals).unwrap();
         volume.check_identity().unwrap();
         assert_complete(&disk);
     }

@@ -86,7 +86,7 @@ impl MetadataVolume {
             free: AtomicU64::new(0),
             free_gauge: gauge!("cairn_metadata_directory_free_bytes", "disk" => disk.to_string()),
         };
-        volume.measure_free_space();
+        volume.measure_space_and_resize_ballast();
         Ok(Some(volume))
     }
 
@@ -96,11 +96,12 @@ impl MetadataVolume {
     }
 
     pub fn probe_io(&self) -> io::Result<()> {
-        let result = self.probe.write_and_verify_if_due().and_then(|()| self.renew_if_due(Instant::now()));
+        let result =
+            self.probe.write_and_verify_if_due().and_then(|()| self.increment_open_count_if_due(Instant::now()));
         result.map_err(|error| self.directory().io_error(error.kind(), &format!("failed its I/O probe: {error}")))
     }
 
-    pub(super) fn renew_if_due(&self, now: Instant) -> io::Result<()> {
+    pub(super) fn increment_open_count_if_due(&self, now: Instant) -> io::Result<()> {
         let RenewedDirectory { mut directory, renewed_at } = self.current.lock().clone();
         if now.duration_since(renewed_at) < RENEWAL_INTERVAL {
             return Ok(());
@@ -121,9 +122,9 @@ impl MetadataVolume {
     }
 
     /// Measures the free space, and adjusts the ballast to it. The health check reports a missing directory.
-    pub fn measure_free_space(&self) {
+    pub fn measure_space_and_resize_ballast(&self) {
         if let Ok(free) = ballast::free_bytes(&self.directory().path()) {
-            let free = self.ballast.resize_for_free_space(free);
+            let free = self.ballast.resize_and_get_usable_space(free);
             self.free.store(free, Ordering::Relaxed);
             self.free_gauge.set(free as f64);
         }

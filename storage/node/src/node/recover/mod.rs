@@ -199,7 +199,7 @@ impl PlannedRecovery {
     ///
     /// # Errors
     /// There are [`Self::groups_behind_collection`], and their loss was not accepted.
-    pub fn check_data_loss(&self) -> Result<(), StartError> {
+    pub fn reject_unaccepted_data_loss(&self) -> Result<(), StartError> {
         let Some(group) = self.behind_collection.first().filter(|_| !self.accepts_data_loss) else { return Ok(()) };
         Err(recovery_error(format!(
             "the surviving voter of group {group} had no space to catch up, and garbage collection went on without it. \
@@ -212,7 +212,7 @@ impl PlannedRecovery {
     /// recovery resumes if it is planned and executed again.
     ///
     /// # Errors
-    /// A disk cannot be read or written, or [`Self::check_data_loss`] fails.
+    /// A disk cannot be read or written, or [`Self::reject_unaccepted_data_loss`] fails.
     #[inline(never)]
     pub fn execute(self) -> BoxFuture<'static, Result<(), StartError>> {
         Box::pin(self.execute_unboxed())
@@ -221,7 +221,7 @@ impl PlannedRecovery {
     async fn execute_unboxed(self) -> Result<(), StartError> {
         // A leader that is merely partitioned may still hold a lease granted by a local voter.
         tokio::time::sleep(LEADER_LEASE).await;
-        let result = self.write_recovery().await;
+        let result = self.apply_recovery_to_disks().await;
         self.close_disks().await;
         result
     }
@@ -330,7 +330,7 @@ impl PlannedRecovery {
             if running == voters.len() || alive_elsewhere.max(running - full) > voters.len() / 2 {
                 continue;
             }
-            if let Some(node) = node_with_newer_log(&peers, group, alive.collect(), last).await? {
+            if let Some(node) = query_node_with_newer_log(&peers, group, alive.collect(), last).await? {
                 plan.newer_elsewhere.push((group, node));
                 continue;
             }
@@ -420,8 +420,8 @@ impl PlannedRecovery {
         Ok(by_group)
     }
 
-    async fn write_recovery(&self) -> Result<(), StartError> {
-        self.check_data_loss()?;
+    async fn apply_recovery_to_disks(&self) -> Result<(), StartError> {
+        self.reject_unaccepted_data_loss()?;
         let paths: Vec<PathBuf> = self.disks.iter().map(|disk| disk.path().to_owned()).collect();
         run_blocking(move || paths.iter().try_for_each(|path| rollback::mark_audit_due(path))).await??;
         let left_out: Vec<DiskId> = self.plan.left_out.iter().map(|sibling| sibling.disk).collect();
@@ -468,7 +468,7 @@ impl PlannedRecovery {
 
 /// Returns the node of the voter in `alive` that has the most complete log, if that log is more complete than the local
 /// one, which ends at `local`. Fails if one of the logs cannot be compared.
-async fn node_with_newer_log(
+async fn query_node_with_newer_log(
     peers: &ProbedPeers,
     group: GroupId,
     alive: Vec<(ReplicaId, DiskId)>,

@@ -69,7 +69,7 @@ impl PlannedSalvage {
             let corrected = copy.corrected.clone();
             let lost_records = copy.lost_records;
             let last_write_ms =
-                if lost_records > 0 { last_write_time(&resources, disk, copy.path()).await? } else { None };
+                if lost_records > 0 { read_last_write_time(&resources, disk, copy.path()).await? } else { None };
             salvaged.push((SalvageReport { directory, damage, corrected, lost_records, last_write_ms }, copy));
         }
         Ok((!salvaged.is_empty()).then_some(Self { salvaged, _locked: locked }))
@@ -135,7 +135,7 @@ fn salvage_all(
 }
 
 /// Returns the time of the latest command in any replica of the metadata at `path`.
-async fn last_write_time(
+async fn read_last_write_time(
     resources: &DiskResources,
     disk: DiskId,
     path: &Path,

@@ -41,7 +41,7 @@ impl ClusterSpaceCache {
     }
 
     /// Whether a replica is known to have no space for a snapshot, or it is time to look for one.
-    pub fn is_check_due(&mut self) -> bool {
+    pub fn claim_due_space_check(&mut self) -> bool {
         let is_due = self.last_check.get_or_insert_with(Instant::now).elapsed() >= CHECK_INTERVAL;
         if is_due {
             self.last_check = None;

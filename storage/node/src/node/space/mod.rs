@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub use self::cluster::ClusterSpaceCache;
-pub use self::opening::{OpenSpaceCheck, wait_for_any_disk};
+pub use self::opening::{OpenSpaceCheck, wait_for_space_and_list_full_disks};
 pub use self::read_only::serve_reads_while_full;
 use super::disk::LocalDisk;
 use super::state::NodeState;
@@ -61,7 +61,7 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
             let space_level = SpaceLevel::classify(disk.writable_bytes(), disk.reserved_free_bytes());
             let free = disk.free_for_metadata();
             let reserve = disk.metadata_reserve_bytes();
-            disk.db.record_free_space(free);
+            disk.db.pace_catch_up_by_free_space(free);
             levels.insert(disk.id(), space_level);
             is_far_from_full &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE_BYTES;
             any_starved |= space_level == SpaceLevel::Starved;
@@ -114,7 +114,7 @@ impl DiskSpaceTasks {
             let db = disk.db.clone();
             self.measure_task = Some(runtime::spawn_blocking(move || {
                 if let Some(volume) = volume {
-                    volume.measure_free_space();
+                    volume.measure_space_and_resize_ballast();
                 }
                 if may_be_exhausted {
                     db.refresh_space_exhaustion();

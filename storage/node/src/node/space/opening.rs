@@ -39,19 +39,22 @@ impl OpenSpaceCheck {
         Self { path: path.to_owned(), reserve, last_failure: None }
     }
 
-    /// Like [`Self::check_for_opening`], but also refuses a disk with so little space that it would fail again at its first write.
-    pub async fn check_for_reopening(&mut self) -> Result<(), DiskFailure> {
+    /// Like [`Self::probe_space_for_opening`], but also refuses a disk with so little space that it would fail again at its first write.
+    pub async fn probe_space_for_reopening(&mut self) -> Result<(), DiskFailure> {
         let volumes = self.find_volumes_short_of_space().await?;
-        match volumes.iter().find(|volume| volume.free + volume.ballast < ballast::space_to_reopen(volume.reserve)) {
+        match volumes
+            .iter()
+            .find(|volume| volume.free + volume.ballast < ballast::free_bytes_needed_to_reopen(volume.reserve))
+        {
             Some(volume) => Err(volume.full_failure("")),
-            None => self.require_space_can_be_freed(volumes).await,
+            None => self.probe_space_can_be_freed(volumes).await,
         }
     }
 
     /// Fails if the disk must stay closed for now. Leaves all faults other than a lack of space to the opening.
-    async fn check_for_opening(&mut self) -> Result<(), DiskFailure> {
+    async fn probe_space_for_opening(&mut self) -> Result<(), DiskFailure> {
         let volumes = self.find_volumes_short_of_space().await?;
-        self.require_space_can_be_freed(volumes).await
+        self.probe_space_can_be_freed(volumes).await
     }
 
     async fn find_volumes_short_of_space(&self) -> Result<Vec<ShortVolume>, DiskFailure> {
@@ -68,14 +71,14 @@ impl OpenSpaceCheck {
         .await
     }
 
-    async fn require_space_can_be_freed(&mut self, volumes: Vec<ShortVolume>) -> Result<(), DiskFailure> {
+    async fn probe_space_can_be_freed(&mut self, volumes: Vec<ShortVolume>) -> Result<(), DiskFailure> {
         for volume in volumes {
             let directory = volume.directory.clone();
             if volume.ballast == 0 {
-                if run_blocking(move || ballast::is_out_of_space_now(&directory)).await? {
+                if run_blocking(move || ballast::trial_file_finds_disk_full(&directory)).await? {
                     return Err(volume.full_failure(""));
                 }
-            } else if !self.try_releasing_ballast_if_due(directory, volume.reserve).await? {
+            } else if !self.probe_released_space_stays_free(directory, volume.reserve).await? {
                 return Err(volume.full_failure(", and another program took the space that was released"));
             }
         }
@@ -83,11 +86,11 @@ impl OpenSpaceCheck {
     }
 
     /// Returns whether a trial was due, and showed that released space stays free.
-    async fn try_releasing_ballast_if_due(&mut self, directory: PathBuf, reserve: u64) -> Result<bool, DiskFailure> {
+    async fn probe_released_space_stays_free(&mut self, directory: PathBuf, reserve: u64) -> Result<bool, DiskFailure> {
         if self.last_failure.is_some_and(|(ended_at, delay)| ended_at.elapsed() < delay) {
             return Ok(false);
         }
-        let keep_bytes = self.last_failure.map_or(0, |_| ballast::space_to_reopen(reserve));
+        let keep_bytes = self.last_failure.map_or(0, |_| ballast::free_bytes_needed_to_reopen(reserve));
         let Some(trial) =
             run_blocking(move || ReleaseTrial::release_part_of_ballast(&directory, reserve, keep_bytes)).await?
         else {
@@ -114,7 +117,9 @@ struct ShortVolume {
 impl ShortVolume {
     /// Blocks the thread.
     fn measure_if_short(directory: PathBuf, reserve: u64) -> Option<Self> {
-        let free = ballast::free_bytes(&directory).ok().filter(|free| *free < ballast::space_to_reopen(reserve))?;
+        let free = ballast::free_bytes(&directory)
+            .ok()
+            .filter(|free| *free < ballast::free_bytes_needed_to_reopen(reserve))?;
         Some(Self { ballast: ballast::releasable_for_opening(&directory), directory, reserve, free })
     }
 
@@ -126,7 +131,7 @@ impl ShortVolume {
 }
 
 /// Waits while all of a starting node's disks are too full to be opened. Returns those that still are.
-pub async fn wait_for_any_disk(
+pub async fn wait_for_space_and_list_full_disks(
     directories: &[PathBuf],
     reserve: ReserveRule,
     observer: &StartStageObserver,
@@ -142,7 +147,7 @@ pub async fn wait_for_any_disk(
     let mut checks: Vec<_> = disks.iter().map(|path| OpenSpaceCheck::new(path, reserve)).collect();
     let mut logged_at: Option<Instant> = None;
     loop {
-        let results = join_all(checks.iter_mut().map(OpenSpaceCheck::check_for_opening)).await;
+        let results = join_all(checks.iter_mut().map(OpenSpaceCheck::probe_space_for_opening)).await;
         let full: Vec<_> =
             disks.iter().zip(results).filter_map(|(path, result)| Some((path.clone(), result.err()?))).collect();
         if full.is_empty() || full.len() < disks.len() {

@@ -47,12 +47,12 @@ pub async fn serve_reads_while_full(state: &NodeState, disk: &Arc<LocalDisk>, wh
         disk,
         DiskFailureKind::Full.with_reason(format!("it is full and serves only reads: {why}")),
     );
-    let failure = wait_for_space(disk).await;
+    let failure = wait_for_space_or_failure(disk).await;
     state.read_only_disks.write().remove(&disk.id());
     failure
 }
 
-async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
+async fn wait_for_space_or_failure(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
     loop {
         // A program that is still filling the disk gets time to take what the ballast has released.
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -78,16 +78,20 @@ fn try_free_space_for_reopen(disk: &LocalDisk) -> bool {
     disk.db.database().cancel_all_background_work(false);
     let reserve = disk.initial_reserve;
     let metadata_reserve = disk.metadata_volume.as_deref().map_or(reserve, MetadataVolume::reserve_share);
-    let needed =
-        ballast::space_to_reopen(metadata_reserve).max(disk.db.estimate_unflushed_bytes() + OPEN_OVERHEAD_BYTES);
-    ensure_free_space(&disk.metadata_path, metadata_reserve, needed)
+    let needed = ballast::free_bytes_needed_to_reopen(metadata_reserve)
+        .max(disk.db.estimate_unflushed_bytes() + OPEN_OVERHEAD_BYTES);
+    release_ballast_and_probe_space(&disk.metadata_path, metadata_reserve, needed)
         && (disk.metadata_volume.is_none()
-            || ensure_free_space(disk.path(), reserve, ballast::space_to_reopen(reserve).max(OPEN_OVERHEAD_BYTES)))
+            || release_ballast_and_probe_space(
+                disk.path(),
+                reserve,
+                ballast::free_bytes_needed_to_reopen(reserve).max(OPEN_OVERHEAD_BYTES),
+            ))
 }
 
 /// Whether `needed` bytes are free in `directory`. Releases ballast if that is enough, but more than a little counts
 /// only at the next poll: if another program takes it, the disk could not be opened again. Blocks the thread.
-fn ensure_free_space(directory: &Path, reserve: u64, needed: u64) -> bool {
+fn release_ballast_and_probe_space(directory: &Path, reserve: u64, needed: u64) -> bool {
     let missing = needed.saturating_sub(ballast::free_bytes(directory).unwrap_or(0));
     if missing <= ballast::releasable_for_deletes(directory, reserve) {
         ballast::release_for_deletes(directory, reserve, missing);

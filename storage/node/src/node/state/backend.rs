@@ -51,12 +51,12 @@ impl RpcBackend for NodeContext {
             state.peers.lock().check_sender_incarnation(disk, incarnation)?;
         }
         let Some((disk, incarnation)) = context.to else { return Ok(()) };
-        let checked = state.peers.lock().check_target_incarnation(disk, incarnation);
+        let checked = state.peers.lock().check_incarnation_or_mark_stale(disk, incarnation);
         checked.inspect_err(|_| state.stop_stale_disks())
     }
 
     fn admit_release(&self, supported: ClusterLevel, gateway: Option<IpAddr>) -> Result<(), ClusterLevel> {
-        self.state.levels.check_caller_level(supported, gateway)
+        self.state.levels.check_level_and_track_old_gateway(supported, gateway)
     }
 
     fn own_levels(&self, raise_to: Option<UpgradeLevels>) -> BoxFuture<'_, Result<LevelReport, ServiceError>> {
@@ -64,7 +64,13 @@ impl RpcBackend for NodeContext {
     }
 
     fn before_hello<'a>(&'a self, heartbeat: &'a FullHeartbeat) -> BoxFuture<'a, ()> {
-        heartbeat::check_previous_address(&self.state, heartbeat.cluster, &heartbeat.node, heartbeat.session).boxed()
+        heartbeat::record_exit_if_old_address_refuses(
+            &self.state,
+            heartbeat.cluster,
+            &heartbeat.node,
+            heartbeat.session,
+        )
+        .boxed()
     }
 
     fn hello(&self, heartbeat: FullHeartbeat) -> Result<FullHeartbeat, (&'static str, String)> {
@@ -79,7 +85,8 @@ impl RpcBackend for NodeContext {
 
     fn beat(&self, beat: DeltaHeartbeat) -> BoxFuture<'_, Result<DeltaHeartbeat, (&'static str, String)>> {
         async move {
-            heartbeat::check_previous_address(&self.state, beat.cluster, &beat.node, beat.version.session).await;
+            heartbeat::record_exit_if_old_address_refuses(&self.state, beat.cluster, &beat.node, beat.version.session)
+                .await;
             self.state.process_delta_heartbeat(&beat, false).inspect_err(|(_, why)| {
                 tracing::warn!(node = %beat.node.id, address = beat.node.address, %why, "rejected a heartbeat");
             })?;
@@ -121,7 +128,7 @@ impl RpcBackend for NodeContext {
         for group in &map.groups {
             for (replica, disk) in &group.replicas {
                 if map.disk(*disk).is_some_and(|entry| entry.node == state.node_id) {
-                    checks.push(state.replicas.is_caught_up(group.id, *replica));
+                    checks.push(state.replicas.wait_briefly_for_catch_up(group.id, *replica));
                 }
             }
         }

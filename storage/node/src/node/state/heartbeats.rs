@@ -78,13 +78,13 @@ impl NodeState {
     /// The error code and message with which the heartbeat is rejected.
     pub fn process_heartbeat(&self, heartbeat: &FullHeartbeat, is_response: bool) -> Result<(), HeartbeatRejection> {
         self.require_same_cluster_generation(&heartbeat.node, heartbeat.cluster, heartbeat.generation)?;
-        let result = self.peers.lock().process_heartbeat(heartbeat, is_response);
+        let result = self.peers.lock().update_peer_from_heartbeat(heartbeat, is_response);
         result.map_err(|conflict| self.record_heartbeat_rejection(&heartbeat.node, "refused", conflict.to_string()))?;
-        self.publish_disk_locations();
+        self.copy_disk_locations_to_rpc();
         self.stop_stale_disks();
-        self.publish_disks_up();
+        self.refresh_remote_disks_up();
         self.prefer_reported_leaders(self.map().groups.iter().map(|group| group.id));
-        self.record_announced_epoch(heartbeat.epoch, &heartbeat.node.address);
+        self.request_map_fetch_if_newer(heartbeat.epoch, &heartbeat.node.address);
         Ok(())
     }
 
@@ -97,10 +97,10 @@ impl NodeState {
         let result = self.peers.lock().process_delta_heartbeat(beat, is_response);
         let changes =
             result.map_err(|conflict| self.record_heartbeat_rejection(&beat.node, "refused", conflict.to_string()))?;
-        self.publish_disk_changes(&changes.disks);
+        self.refresh_disks_from_peer_table(&changes.disks);
         self.stop_stale_disks();
         self.prefer_reported_leaders(changes.groups.into_iter());
-        self.record_announced_epoch(beat.epoch, &beat.node.address);
+        self.request_map_fetch_if_newer(beat.epoch, &beat.node.address);
         Ok(())
     }
 
@@ -131,14 +131,14 @@ impl NodeState {
     }
 
     /// Updates the set of remote disks that are up.
-    pub fn publish_disks_up(&self) {
+    pub fn refresh_remote_disks_up(&self) {
         // Hold the lock, so that an older set cannot replace a newer one.
         let peers = self.peers.lock();
         self.set_remote_disks_up(peers.remote_disks_up());
     }
 
     /// Updates the locations of some disks, and whether they are up.
-    fn publish_disk_changes(&self, disks: &[DiskId]) {
+    fn refresh_disks_from_peer_table(&self, disks: &[DiskId]) {
         let peers = self.peers.lock();
         for &disk in disks {
             if let Some(location) = peers.disk_location(disk) {

@@ -102,7 +102,7 @@ impl NodeState {
     }
 
     /// Records that the node at `address` has the map of `epoch`, and starts a fetch if that map is newer.
-    pub(super) fn record_announced_epoch(&self, epoch: Epoch, address: &str) {
+    pub(super) fn request_map_fetch_if_newer(&self, epoch: Epoch, address: &str) {
         if epoch > self.map().epoch {
             let mut announced = self.map_exchange.announced.lock();
             if announced.as_ref().is_none_or(|(highest, _)| epoch > *highest) {
@@ -114,7 +114,7 @@ impl NodeState {
 
     /// Fetches the newest map that a heartbeat has announced from the node that announced it. Returns whether there was
     /// such a map and this node now has it.
-    pub async fn fetch_announced_map(&self) -> bool {
+    pub async fn fetch_and_adopt_announced_map(&self) -> bool {
         let Some((epoch, address)) = self.map_exchange.announced.lock().take() else { return false };
         if epoch > self.map().epoch {
             let _ =
@@ -126,7 +126,7 @@ impl NodeState {
     async fn fetch_and_adopt_map(&self, address: &str, freshness: MapFreshness) -> bool {
         let known_map = self.map();
         let fetched = match self.supports_map_deltas() {
-            true => self.rpc.fetch_newer_map(address, &known_map, freshness).await,
+            true => self.rpc.fetch_newer_map_or_keep_known(address, &known_map, freshness).await,
             false => self.rpc.fetch_view(address).await.map(|view| view.map),
         };
         match fetched {
@@ -146,7 +146,7 @@ impl NodeState {
 
     /// Adopts a map at least as new as the one that the root group had committed when this was called. Returns whether
     /// that succeeded.
-    pub async fn fetch_committed_map(&self) -> bool {
+    pub async fn fetch_and_adopt_committed_map(&self) -> bool {
         let fetch = async {
             // The leader's node sends only the changes; the root group would send the whole map.
             let leader = self.replicas.leader(ROOT_GROUP).or_else(|| self.peers.lock().reported_leader(ROOT_GROUP));
@@ -156,12 +156,12 @@ impl NodeState {
             {
                 return true;
             }
-            self.read_root_map().await
+            self.read_and_adopt_root_map().await
         };
         self.map_exchange.refreshes.run_or_share_later_run(REFRESH_TIMEOUT, fetch).await
     }
 
-    async fn read_root_map(&self) -> bool {
+    async fn read_and_adopt_root_map(&self) -> bool {
         let read = async {
             match self.replicas.query(ROOT_GROUP, Query::Map).await {
                 Ok(QueryResponse::Map(Some(map))) if map.cluster == self.cluster => {
@@ -179,8 +179,8 @@ impl NodeState {
     pub(super) async fn serve_map_update(&self, request: MapRequest) -> Result<MapUpdate, ServiceError> {
         match request.freshness {
             MapFreshness::Cached => {}
-            MapFreshness::Refreshed => _ = self.fetch_committed_map().await,
-            MapFreshness::Committed if self.read_root_map().await => {}
+            MapFreshness::Refreshed => _ = self.fetch_and_adopt_committed_map().await,
+            MapFreshness::Committed if self.read_and_adopt_root_map().await => {}
             MapFreshness::Committed => return Err(ServiceError::Unavailable),
         }
         Ok(self.map_exchange.history.lock().update_since(request.known))

@@ -163,25 +163,25 @@ impl NodeState {
     ///
     /// # Errors
     /// Returns the reason if the disk is a stale copy. The disk is then marked as stale and stopped.
-    pub fn register_opened_disk(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
+    pub fn register_disk_and_reject_stale(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
         let identity = disk.identity();
-        self.peers.lock().register_local_disk(
+        self.peers.lock().register_local_disk_up_or_stale(
             self.local_disk_location(disk),
             &identity.lives,
             disk.db.sequence_at_open(),
         );
-        self.publish_disk_locations();
-        self.check_not_stale(disk)
+        self.copy_disk_locations_to_rpc();
+        self.disable_and_fail_if_stale(disk)
     }
 
     /// Checks again that the disk is not a stale copy, using what other nodes' heartbeats have reported since it was
     /// opened.
     ///
     /// # Errors
-    /// See [`NodeState::register_opened_disk`].
-    pub fn check_not_stale(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
+    /// See [`NodeState::register_disk_and_reject_stale`].
+    pub fn disable_and_fail_if_stale(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
         let Some(reason) = self.peers.lock().stale_copy_reason(disk.id()) else { return Ok(()) };
-        disk.mark_stale_copy(reason);
+        disk.disable_as_stale_copy(reason);
         Err(DiskFailureKind::StaleCopy.with_reason(reason))
     }
 
@@ -198,7 +198,7 @@ impl NodeState {
     fn stop_stale_disks(&self) {
         for disk in self.open_local_disks() {
             // A stale disk stops itself, and its supervisor then closes it.
-            let _ = self.check_not_stale(&disk);
+            let _ = self.disable_and_fail_if_stale(&disk);
         }
     }
 
@@ -214,7 +214,7 @@ impl NodeState {
         }
     }
 
-    fn publish_disk_locations(&self) {
+    fn copy_disk_locations_to_rpc(&self) {
         // Hold the lock, so that older locations cannot replace newer ones.
         let peers = self.peers.lock();
         self.rpc.set_disk_locations(peers.remote_disk_addresses(), &peers.disk_locations());
@@ -223,7 +223,7 @@ impl NodeState {
     pub fn add_disk(&self, disk: Arc<LocalDisk>) {
         metrics::gauge!("cairn_disk_up", "disk" => disk.id().to_string()).set(1.0);
         self.absent_disks.lock().remove(disk.path());
-        self.peers.lock().record_local_disk_up(self.local_disk_location(&disk));
+        self.peers.lock().record_local_location_and_mark_up(self.local_disk_location(&disk));
         self.open_disks.write().insert(disk.id(), disk);
         self.cluster_change_count.fetch_add(1, Ordering::AcqRel);
         self.heartbeat_due.notify_one();
@@ -269,7 +269,7 @@ impl NodeState {
         let is_running = |group: GroupId, (replica, disk): (ReplicaId, DiskId)| {
             ClusterDisks::is_up(self, disk)
                 && !stopped_here.iter().any(|(_, stopped)| (stopped.group, stopped.replica) == (group, replica))
-                && self.peers.lock().stopped_replica_is_broken(group, replica).is_none()
+                && self.peers.lock().broken_flag_if_replica_stopped(group, replica).is_none()
         };
         let groups = map.groups.iter().map(|group| {
             let running = group.replicas.iter().filter(|voter| is_running(group.id, **voter)).count();
@@ -372,7 +372,7 @@ impl ClusterDisks for NodeState {
     }
 
     fn refresh_map(&self) -> BoxFuture<'_, ()> {
-        self.fetch_committed_map().map(drop).boxed()
+        self.fetch_and_adopt_committed_map().map(drop).boxed()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
@@ -415,7 +415,7 @@ impl ClusterDisks for NodeState {
         if node == self.node_id {
             return async move { level::report_or_raise_levels(self, raise_to).await.map(Some) }.boxed();
         }
-        async move { self.rpc.fetch_level_report(&ClusterDisks::map(self), node, raise_to).await }.boxed()
+        async move { self.rpc.raise_or_fetch_levels(&ClusterDisks::map(self), node, raise_to).await }.boxed()
     }
 
     fn scarce_memory(&self, node: NodeId) -> BoxFuture<'_, Vec<String>> {
@@ -465,7 +465,7 @@ impl MaintenanceNode for NodeContext {
     fn release(&self, disk: DiskId, chunk: ChunkId, epoch: Epoch) -> BoxFuture<'_, Result<bool, DiskError>> {
         async move {
             let disk_down = || DiskError::Unavailable("the disk went down".to_owned());
-            self.state.find_open_disk(disk).ok_or_else(disk_down)?.release_misplaced_chunk(chunk, epoch).await
+            self.state.find_open_disk(disk).ok_or_else(disk_down)?.delete_misplaced_unless_pinned(chunk, epoch).await
         }
         .boxed()
     }

@@ -74,7 +74,11 @@ impl DiskRepairState {
 
     /// Waits until the disk has damaged metadata that can be repaired now, and returns the prepared repair. The caller
     /// must then stop the disk.
-    pub async fn wait_until_repair_due(&mut self, state: &NodeState, disk: &LocalDisk) -> PreparedMetadataRepair {
+    pub async fn await_damage_and_prepare_repair(
+        &mut self,
+        state: &NodeState,
+        disk: &LocalDisk,
+    ) -> PreparedMetadataRepair {
         let db = &disk.db;
         if let Some(obstacle) = self.pending.obstacle.lock().take() {
             db.set_repair_obstacle(obstacle);
@@ -92,7 +96,7 @@ impl DiskRepairState {
             }
             let scanned = db.clone();
             let stop = disk.stop.clone();
-            let holes = runtime::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
+            let holes = runtime::spawn_blocking(move || scanned.scan_and_record_damage(&stop)).await;
             self.holes = db.unreadable_ranges();
             let obstacle = match (holes.unwrap_or_else(|error| Err(error.into())), db.fatal_damage()) {
                 (Err(error), _) => format!("the scan for damage failed: {error}"),
@@ -109,7 +113,7 @@ impl DiskRepairState {
                     )
                 }
                 (Ok(holes), None) if holes.is_empty() => continue,
-                (Ok(holes), None) => match prepare_metadata_repair(state, db, holes).await {
+                (Ok(holes), None) => match await_voters_and_pause_peers(state, db, holes).await {
                     Ok(prepared) => {
                         self.postpone_next_attempt();
                         return prepared;
@@ -179,14 +183,14 @@ pub async fn mark_damaged_families(db: &Arc<DiskDb>) {
     let _ = runtime::spawn_blocking(move || db.mark_damaged_families()).await;
 }
 
-fn groups_on_disk(state: &NodeState, disk: DiskId) -> Vec<GroupEntry> {
+fn groups_with_replica_on_disk(state: &NodeState, disk: DiskId) -> Vec<GroupEntry> {
     state.map().groups.iter().filter(|group| group.all_replicas().any(|(_, member)| member == disk)).cloned().collect()
 }
 
 /// Whether the disk's replicas can be replaced safely: each of their Raft groups has at least three voters, all
 /// running, and no membership change in progress.
 fn can_be_replaced(state: &NodeState, disk: DiskId) -> bool {
-    groups_on_disk(state, disk).iter().all(|group| {
+    groups_with_replica_on_disk(state, disk).iter().all(|group| {
         let is_running = |(replica, voter_disk): &(_, DiskId)| {
             ClusterDisks::is_up(state, *voter_disk) && state.standing(group.id, *replica) == ReplicaHealth::Runs
         };
@@ -198,7 +202,7 @@ fn can_be_replaced(state: &NodeState, disk: DiskId) -> bool {
 }
 
 /// Waits until no other voter of the disk's Raft groups is down, then pauses the other replicas for the repair.
-async fn prepare_metadata_repair(
+async fn await_voters_and_pause_peers(
     state: &NodeState,
     db: &Arc<DiskDb>,
     holes: Vec<UnreadableRange>,
@@ -210,7 +214,7 @@ async fn prepare_metadata_repair(
         let map = state.map();
         let is_expected =
             |disk| map.disk(disk).is_some_and(|entry| !matches!(entry.state, DiskState::Out | DiskState::Removed));
-        let mut voters = groups_on_disk(state, db.disk()).into_iter().flat_map(|group| group.replicas);
+        let mut voters = groups_with_replica_on_disk(state, db.disk()).into_iter().flat_map(|group| group.replicas);
         let Some((_, down)) = voters.find(|(_, disk)| !ClusterDisks::is_up(state, *disk) && is_expected(*disk)) else {
             break;
         };

@@ -73,7 +73,7 @@ async fn monitor_disk(context: Arc<NodeContext>, path: PathBuf, mut disk: Option
         start_disk_tasks(&context, &open);
         let event = tokio::select! {
             fault = wait_for_disk_failure(state, &open) => Err(fault),
-            prepared = repair.wait_until_repair_due(state, &open) => Ok(prepared),
+            prepared = repair.await_damage_and_prepare_repair(state, &open) => Ok(prepared),
         };
         let fault = match event {
             Ok(prepared) => {
@@ -213,10 +213,10 @@ async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &m
     loop {
         tokio::time::sleep(delay).await;
         let reopened = match repair.take_unrepairable() {
-            Some(disk) if has_quorum_without(context, disk).await => {
+            Some(disk) if probe_quorum_without_disk(context, disk).await => {
                 Err(ReopenError::MetadataLost(disk, DiskFailureKind::MetadataLost.with_reason(DAMAGED_AGAIN_REASON)))
             }
-            _ => match space_check.check_for_reopening().await {
+            _ => match space_check.probe_space_for_reopening().await {
                 Ok(()) => try_reopen_disk(state, path, repair.pending_repairs()).await,
                 Err(full) => Err(ReopenError::NotReady(full)),
             },
@@ -240,7 +240,7 @@ async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &m
                 state.mark_disk_absent(path.to_owned(), why);
                 delay = REOPEN_BACKOFF.first;
             }
-            Err(ReopenError::MetadataLost(disk, why)) if has_quorum_without(context, disk).await => {
+            Err(ReopenError::MetadataLost(disk, why)) if probe_quorum_without_disk(context, disk).await => {
                 tracing::error!(%disk, path = %path.display(), %why, "recreating a disk's metadata; the old metadata is in meta.lost");
                 let path = path.to_owned();
                 let quarantined = runtime::spawn_blocking(move || quarantine_metadata(&path)).await;
@@ -274,7 +274,7 @@ enum ReopenError {
 
 /// Whether every Raft group with a replica on the disk has a majority without that replica, as shown by a successful
 /// query.
-pub(super) async fn has_quorum_without(context: &NodeContext, disk: DiskId) -> bool {
+pub(super) async fn probe_quorum_without_disk(context: &NodeContext, disk: DiskId) -> bool {
     // Refresh the cluster map, because a stale one may not list all of the disk's groups.
     let Ok(map) = form::refresh_map(context).await else { return false };
     let groups = map.groups.iter().filter(|group| group.all_replicas().any(|(_, at)| at == disk));
@@ -290,13 +290,14 @@ async fn try_reopen_disk(
     let node_state = state.clone();
     let path = path.to_owned();
     let open = move || {
-        descriptors::check_free_for_disk().map_err(|error| {
+        descriptors::probe_enough_fds_for_disk().map_err(|error| {
             ReopenError::NotReady(DiskFailure::from_system_error(format!("it cannot be reopened: {error}")))
         })?;
         let disks_in_use: Vec<_> = node_state.open_local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| ReopenError::NotReady(to_disk_failure(error)))?;
-        let directory = directory::reclaim_directory(&path, node_state.cluster, node_state.node_id, &disks_in_use)
-            .map_err(ReopenError::NotReady)?;
+        let directory =
+            directory::relock_and_start_new_incarnation(&path, node_state.cluster, node_state.node_id, &disks_in_use)
+                .map_err(ReopenError::NotReady)?;
         let disk = directory.identity.disk;
         pending.rebuild_damaged(&node_state, disk, &path, &metadata);
         let disk =
@@ -315,7 +316,7 @@ async fn try_reopen_disk(
     let opened = runtime::spawn_blocking(open).await;
     let disk = opened.unwrap_or_else(|error| Err(ReopenError::Unusable(DiskFailure::from_system_error(error))))?;
     let was_damaged = disk.db.is_damaged();
-    let started = match state.register_opened_disk(&disk) {
+    let started = match state.register_disk_and_reject_stale(&disk) {
         Ok(()) => start_replicas(state, &disk, false).await,
         Err(why) => Err(why.into()),
     };

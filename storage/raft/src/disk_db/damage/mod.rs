@@ -25,7 +25,7 @@ use cairn_storage_base::durable;
 use parking_lot::Mutex;
 
 pub(crate) use self::rebuild::DbRecord;
-pub(crate) use self::rebuild::undo_interrupted_swap;
+pub(crate) use self::rebuild::undo_or_finish_interrupted_swap;
 pub use self::rebuild::{RepairPatch, rebuild_damaged_families};
 use super::DiskDb;
 use crate::hole::UnreadableRange;

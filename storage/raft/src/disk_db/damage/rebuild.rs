@@ -90,7 +90,7 @@ pub fn rebuild_damaged_families(
 
 /// Puts the old database back if its swap with a rebuilt one was cut off halfway, and removes the old one if the swap
 /// is complete.
-pub(crate) fn undo_interrupted_swap(path: &Path) -> io::Result<()> {
+pub(crate) fn undo_or_finish_interrupted_swap(path: &Path) -> io::Result<()> {
     let current = path.join("db");
     let replaced = path.join(REPLACED_DB_DIR);
     match (replaced.try_exists()?, current.try_exists()?) {
@@ -131,7 +131,7 @@ fn plan_rebuild(
         }
         None => {
             // A compaction can fail on a block that no read reaches. A plain copy leaves that block behind.
-            let holes = old.scan_for_damage(&CancellationToken::new())?;
+            let holes = old.scan_and_record_damage(&CancellationToken::new())?;
             let has_holes = |name: &str| holes.iter().any(|hole| hole.family == name);
             plan.families.extend(suspects.iter().filter(|name| **name != "default" && !has_holes(name)));
             holes

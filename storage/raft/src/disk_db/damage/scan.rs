@@ -27,7 +27,7 @@ impl DiskDb {
     ///
     /// # Errors
     /// Fails on an I/O error that does not indicate damage, or if `stop` is cancelled.
-    pub fn scan_for_damage(&self, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
+    pub fn scan_and_record_damage(&self, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
         let _scanning = self.damage.scan_lock.lock();
         let known_errors = self.damage.state.lock().pending_errors.clone();
         let path = self.incoming_dir().join("scan");
@@ -40,7 +40,7 @@ impl DiskDb {
         // one flushes the memtables, so a full disk is scanned live.
         let has_space = self.has_space_to_flush();
         let mut fatal = None;
-        let holes = match has_space.then(|| self.open_checkpoint(&path, &mut fatal)) {
+        let holes = match has_space.then(|| self.create_and_open_checkpoint(&path, &mut fatal)) {
             Some(Ok(checkpoint)) => scan(&checkpoint),
             Some(Err(_)) if fatal.is_some() => Ok(Vec::new()),
             failed => {
@@ -72,7 +72,7 @@ impl DiskDb {
     }
 
     /// Opens a checkpoint for reading. `fatal` receives the error with which the database itself would fail to open.
-    fn open_checkpoint(&self, path: &Path, fatal: &mut Option<String>) -> Result<DB, rocksdb::Error> {
+    fn create_and_open_checkpoint(&self, path: &Path, fatal: &mut Option<String>) -> Result<DB, rocksdb::Error> {
         let open = |is_paranoid| {
             let mut options = Options::default();
             options.set_paranoid_checks(is_paranoid);

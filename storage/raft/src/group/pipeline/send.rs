@@ -99,7 +99,8 @@ pub(crate) fn replicate<'a>(
         responses: FuturesOrdered::new(),
         window: 0,
     });
-    stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next_progress().await?, pipeline)) }).boxed()
+    stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.send_until_next_progress().await?, pipeline)) })
+        .boxed()
 }
 
 fn payload_len(entry: &Entry) -> usize {
@@ -107,7 +108,7 @@ fn payload_len(entry: &Entry) -> usize {
 }
 
 impl AppendPipeline<'_> {
-    async fn next_progress(&mut self) -> Option<AppendProgress> {
+    async fn send_until_next_progress(&mut self) -> Option<AppendProgress> {
         loop {
             self.try_send();
             let has_capacity = self.in_flight.is_empty()

@@ -47,7 +47,7 @@ impl SnapshotReceiver {
     }
 
     /// Removes the spool of an unfinished transfer. Returns false, and does nothing, during an installation.
-    pub(crate) async fn prepare_for_transfer(&self) -> bool {
+    pub(crate) async fn discard_spool_unless_installing(&self) -> bool {
         let mut spool = self.spool.clone().lock_owned().await;
         !self.is_installing() && runtime::spawn_blocking(move || drop(spool.take())).await.is_ok()
     }

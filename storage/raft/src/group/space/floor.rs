@@ -96,7 +96,7 @@ impl ReplicaRegistry {
 
     /// Raises the recovery floor of a voter that cannot catch up. One that is merely slow declines, and stays a safe
     /// source for a recovery.
-    pub(super) async fn raise_recovery_floor(
+    pub(super) async fn raise_floor_if_cannot_catch_up(
         &self,
         group: GroupId,
         replica: ReplicaId,

@@ -198,7 +198,7 @@ impl Replica {
     }
 
     /// Checks that the entries which the group has committed without this replica do not arrive too fast for its disk.
-    pub(crate) fn check_catch_up_pace(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
+    pub(crate) fn admit_catch_up_bytes(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
         let backlog =
             request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit && grows_state(entry));
         let len =
@@ -244,12 +244,14 @@ impl ReplicaRegistry {
     ) -> RaftReply {
         let reply = match (request, self.find_replica(group, replica)) {
             (SpaceRequest::RaiseRecoveryFloor { disk, floor }, _) => {
-                self.raise_recovery_floor(group, replica, disk, floor.into()).await
+                self.raise_floor_if_cannot_catch_up(group, replica, disk, floor.into()).await
             }
             (SpaceRequest::OfferSnapshot { bytes, is_measured }, Some(target)) => {
                 target.handle_snapshot_offer(bytes, is_measured).await
             }
-            (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => target.check_snapshot_fits(bytes).await,
+            (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => {
+                target.record_shortage_if_state_blocks(bytes).await
+            }
             (SpaceRequest::Resign { committed }, Some(target)) => {
                 Ok(target.resign_if_blocked_by_own_state(committed.into()))
             }
@@ -275,7 +277,7 @@ impl LocalReplicas {
     pub async fn move_leaders_off_disk(&self, disk: DiskId) {
         let replicas = self.registry.all_replicas();
         let leaving = replicas.iter().filter(|replica| replica.db.disk() == disk && replica.term_if_leader().is_some());
-        futures::future::join_all(leaving.map(|replica| replica.transfer_leadership(|_| true))).await;
+        futures::future::join_all(leaving.map(|replica| replica.transfer_leadership_if_leader(|_| true))).await;
     }
 
     /// Transfers leadership away from disks with less than half of their reserve free, in groups where a majority of
@@ -290,7 +292,7 @@ impl LocalReplicas {
             {
                 let has_space =
                     |voter| membership.get_node(&voter).is_some_and(|disk| levels.level_of(*disk) == SpaceLevel::Ample);
-                replica.transfer_leadership(has_space).await;
+                replica.transfer_leadership_if_leader(has_space).await;
             }
         }
     }

@@ -71,9 +71,9 @@ impl ReplicaRegistry {
         };
         match self.send_space_request(leader.group, member, disk, offer).await {
             Some(SpaceReply::Accepted) => return true,
-            Some(SpaceReply::Declined) => leader.start_measuring_state(),
+            Some(SpaceReply::Declined) => leader.start_measuring_state_if_due(),
             Some(SpaceReply::FitsWithoutState) => {
-                leader.start_measuring_state();
+                leader.start_measuring_state_if_due();
                 self.request_resignation(leader, member, disk).await;
             }
             None => {}
@@ -83,7 +83,7 @@ impl ReplicaRegistry {
 
     /// If `leader` leads, lets those lagging members on starved disks resign whose own state keeps them from catching up.
     /// Works in the background.
-    pub(crate) fn check_starved_members(self: &Arc<Self>, leader: &Arc<Replica>) {
+    pub(crate) fn spawn_starved_member_resignations(self: &Arc<Self>, leader: &Arc<Replica>) {
         if leader.term_if_leader().is_none() || self.cluster_level() < ClusterLevel::V7 {
             return;
         }
@@ -97,7 +97,7 @@ impl ReplicaRegistry {
             return;
         }
         let Ok(check_guard) = leader.starved_check_lock.clone().try_lock_owned() else { return };
-        leader.start_measuring_state();
+        leader.start_measuring_state_if_due();
         let Some(bytes) = leader.measured_state_bytes() else { return };
         let registry = self.clone();
         let leader = leader.clone();
@@ -116,8 +116,8 @@ impl ReplicaRegistry {
     }
 
     async fn request_resignation(&self, leader: &Replica, member: ReplicaId, disk: DiskId) {
-        if leader.purge_first_entry().await
-            && let Some(committed) = self.commit_entry_without(leader, member).await
+        if leader.request_purge_of_first_entry().await
+            && let Some(committed) = self.commit_noop_if_replaceable(leader, member).await
         {
             let request = SpaceRequest::Resign { committed: (&committed).into() };
             self.send_space_request(leader.group, member, disk, request).await;
@@ -126,7 +126,7 @@ impl ReplicaRegistry {
 
     /// Commits a new entry, and returns the last committed one. Returns `None` if that fails, or if the controller could
     /// not replace `member` now, because another change of members is in progress.
-    async fn commit_entry_without(&self, leader: &Replica, member: ReplicaId) -> Option<LogId> {
+    async fn commit_noop_if_replaceable(&self, leader: &Replica, member: ReplicaId) -> Option<LogId> {
         let membership = leader.membership();
         let [voters] = &membership.get_joint_config()[..] else { return None };
         if voters.contains(&member) && membership.nodes().count() > voters.len() {
@@ -151,13 +151,13 @@ impl Replica {
         bytes: u64,
         is_measured: bool,
     ) -> io::Result<SpaceReply> {
-        if !self.snapshot_receiver.prepare_for_transfer().await {
+        if !self.snapshot_receiver.discard_spool_unless_installing().await {
             return Err(io::Error::other("a snapshot is still being installed"));
         }
         if !is_measured && self.snapshot_receiver.has_overflowed.load(Ordering::Relaxed) {
             return Ok(SpaceReply::Declined);
         }
-        let space = self.space_for_snapshot(bytes).await?;
+        let space = self.measure_space_for_snapshot(bytes).await?;
         match self.db.snapshot_reservations.try_reserve(self.group, space.needed, space.usable_bytes()) {
             // With a separate metadata directory, the data directory may be the full one.
             SnapshotSpaceOutcome::Granted if self.check_space_for_snapshot().is_err() => {
@@ -178,9 +178,9 @@ impl Replica {
     }
 
     /// Finds out whether this replica, if it refuses log entries, could catch up by a snapshot in place of its state.
-    pub(super) async fn check_snapshot_fits(self: &Arc<Self>, bytes: u64) -> io::Result<SpaceReply> {
-        if self.shortage.has_full_disk() {
-            let shortage = self.measure_snapshot_shortage(bytes, self.space_for_snapshot(bytes).await?).await?;
+    pub(super) async fn record_shortage_if_state_blocks(self: &Arc<Self>, bytes: u64) -> io::Result<SpaceReply> {
+        if self.shortage.was_disk_recently_full() {
+            let shortage = self.measure_snapshot_shortage(bytes, self.measure_space_for_snapshot(bytes).await?).await?;
             if shortage.fits_without_state && shortage.missing_bytes > 0 {
                 return Ok(self.record_snapshot_shortage(shortage));
             }
@@ -188,7 +188,7 @@ impl Replica {
         Ok(SpaceReply::Declined)
     }
 
-    async fn space_for_snapshot(&self, bytes: u64) -> io::Result<SnapshotSpace> {
+    async fn measure_space_for_snapshot(&self, bytes: u64) -> io::Result<SnapshotSpace> {
         let db = self.db.clone();
         let free = runtime::spawn_blocking(move || ballast::free_bytes(&db.path)).await??;
         let needed = bytes.saturating_add(bytes.min(MAX_INSTALL_OVERHEAD));
@@ -200,7 +200,7 @@ impl Replica {
         bytes: u64,
         space: SnapshotSpace,
     ) -> io::Result<SnapshotShortage> {
-        self.start_measuring_state();
+        self.start_measuring_state_if_due();
         let db = self.db.clone();
         let stored = runtime::spawn_blocking(move || db.measure_file_bytes()).await?;
         let own_bytes = self.measured_state_bytes().map(|state| stored.min(state + self.log.size_bytes()));
@@ -227,7 +227,7 @@ impl Replica {
 
     /// Returns whether the log's first entry is purged, and starts that otherwise. A new member then gets a snapshot.
     /// Replaying the whole log would take as much space as the state ever had.
-    async fn purge_first_entry(&self) -> bool {
+    async fn request_purge_of_first_entry(&self) -> bool {
         if self.with_metrics(|metrics| metrics.purged.is_some()) {
             return true;
         }

@@ -130,7 +130,7 @@ impl ReclaimPass<'_> {
         let has_dropped_state =
             self.urgency == ReclaimUrgency::Short && self.db.has_dropped_state.swap(false, Ordering::Relaxed);
         let is_due = |family_name: &&str| {
-            has_dropped_state || self.may_slow_scans(family_name) || self.is_compaction_due(family_name)
+            has_dropped_state || self.claim_tombstone_compaction(family_name) || self.is_compaction_due(family_name)
         };
         let mut due: Vec<_> = self.db.family_names.iter().copied().filter(is_due).collect();
         let mut result = ReclaimProgress::Done;
@@ -206,7 +206,7 @@ impl ReclaimPass<'_> {
     }
 
     /// Whether skipped tombstones have cost more than a compaction of this column family would, and may be its own.
-    fn may_slow_scans(&self, family_name: &str) -> bool {
+    fn claim_tombstone_compaction(&self, family_name: &str) -> bool {
         !DiskDb::is_raft_family(family_name)
             && self.db.take_compaction_credit(family_name, self.table_bytes(family_name))
             && self.entries_and_deletions(family_name).1 >= MIN_DELETIONS

@@ -38,7 +38,7 @@ impl ShortageTracker {
         self.is_unresolved.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn record_leader_contact(&self) {
+    pub(crate) fn resolve_if_no_recent_shortage(&self) {
         if self.is_unresolved.load(Ordering::Relaxed) && !self.has_recent_shortage() {
             self.is_unresolved.store(false, Ordering::Relaxed);
         }
@@ -57,7 +57,7 @@ impl ShortageTracker {
         self.is_unresolved.store(false, Ordering::Relaxed);
     }
 
-    pub(super) fn has_full_disk(&self) -> bool {
+    pub(super) fn was_disk_recently_full(&self) -> bool {
         self.full_disk_at.lock().is_some_and(|recorded_at| recorded_at.elapsed() < SHORTAGE_TTL)
     }
 
@@ -66,7 +66,7 @@ impl ShortageTracker {
     }
 
     pub(super) fn has_recent_shortage(&self) -> bool {
-        self.has_full_disk() || self.refused_snapshots().is_some()
+        self.was_disk_recently_full() || self.refused_snapshots().is_some()
     }
 
     pub(super) fn record_resignation(&self) {
@@ -84,7 +84,7 @@ impl LocalReplicas {
         let mut shortages = Vec::new();
         for replica in self.registry.all_replicas() {
             if replica.term_if_leader().is_some() {
-                replica.shortage.record_leader_contact();
+                replica.shortage.resolve_if_no_recent_shortage();
             }
             if replica.shortage.has_recent_shortage() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
                 let snapshot = replica.shortage.refused_snapshots().map(|refused| refused.latest);

@@ -37,7 +37,7 @@ impl Replica {
     }
 
     /// Starts a measurement, unless one is running or has just ended.
-    pub(super) fn start_measuring_state(self: &Arc<Self>) {
+    pub(super) fn start_measuring_state_if_due(self: &Arc<Self>) {
         let Ok(measuring) = self.state_size.measure_lock.clone().try_lock_owned() else { return };
         if self.state_size.latest.lock().is_some_and(|latest| latest.finished_at.elapsed() < latest.remeasure_delay) {
             return;
@@ -45,13 +45,13 @@ impl Replica {
         let replica = Arc::downgrade(self);
         drop(runtime::spawn_blocking(move || {
             let _measuring = measuring;
-            measure_state_size(&replica)
+            measure_and_record_state_size(&replica)
         }));
     }
 }
 
 /// Reads the state and records its size, unless the replica stops first. Blocks the thread.
-fn measure_state_size(replica: &Weak<Replica>) -> Option<()> {
+fn measure_and_record_state_size(replica: &Weak<Replica>) -> Option<()> {
     let running = || replica.upgrade().filter(|replica| !replica.is_stopped());
     let started = Instant::now();
     let mut frames = running()?.store.snapshot().ok();

@@ -16,7 +16,7 @@ use crate::MaintenanceNode;
 use crate::collect::collect_garbage_step_with_hints;
 use crate::fake::{FakeRepairDisk, FakeRepairNode, StoreDirectory, disk_id, one_row_table};
 use crate::hints::GarbageHintSender;
-use crate::scrub::has_stripe_mismatch;
+use crate::scrub::verify_stripe_and_queue_mismatch;
 
 struct CheckFixture {
     fake: Arc<FakeRepairNode>,
@@ -313,7 +313,7 @@ async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
     fake.change_map_and_bump_epoch(|map| {
         map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[1, 2, 3], &[]) })
     });
-    let is_mismatch = || has_stripe_mismatch(&*fake, disk_id(3), id, scheme);
+    let is_mismatch = || verify_stripe_and_queue_mismatch(&*fake, disk_id(3), id, scheme);
     assert!(!is_mismatch().await, "missing shards are no mismatch");
     for ((shard, parts), disk) in scheme.shards().zip(stripe::encode_shards(id, scheme, &[data]).unwrap()).zip(1..) {
         fake.store_piece(disk, id.with_shard(shard), parts.concat());

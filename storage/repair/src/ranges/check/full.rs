@@ -87,8 +87,8 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
     let disk = checker.disk;
     let lost_tracker = checker.disk.store.lost_segments();
     loop {
-        let pressure_began = record_pressure_change(checker, &mut saved_state).await;
-        let (map, change) = checker.map_and_change();
+        let pressure_began = sync_pressure_and_detect_start(checker, &mut saved_state).await;
+        let (map, change) = checker.observe_map_change();
         let layout = map.layout.epoch;
         let losses_at_start = lost_tracker.loss_count();
         let has_loss = lost_tracker.needs_scan();
@@ -134,7 +134,9 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
         if outcome == ScanOutcome::Complete {
             if is_from_start
                 && let Err(error) = checker
-                    .with_store_blocking(move |store| store.finish_loss_scan(losses_at_start, &lost_segments))
+                    .with_store_blocking(move |store| {
+                        store.forget_resolved_lost_segments(losses_at_start, &lost_segments)
+                    })
                     .await
             {
                 tracing::warn!(disk = %disk.id, %error, "failed to save the lengths of truncated segments");
@@ -155,7 +157,7 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
 }
 
 /// Records a change of space pressure in the note, and returns whether pressure began.
-async fn record_pressure_change(checker: &PieceChecker<'_>, saved_state: &mut SavedScanState) -> bool {
+async fn sync_pressure_and_detect_start(checker: &PieceChecker<'_>, saved_state: &mut SavedScanState) -> bool {
     let node = &*checker.disk.node;
     let is_active = || node.pressure().lock().active;
     // After a restart, the cached state is a default until the root group has responded.
@@ -238,7 +240,7 @@ impl FullScan<'_, '_> {
     async fn scan_from(&mut self, only_group: Option<GroupId>, mut after: Option<ChunkId>) -> ScanOutcome {
         let mut failures = 0;
         loop {
-            let delay = match self.scan_next_page(only_group, &mut after).await {
+            let delay = match self.sweep_and_check_next_page(only_group, &mut after).await {
                 Ok(false) => return ScanOutcome::Complete,
                 Ok(true) => {
                     failures = 0;
@@ -270,7 +272,7 @@ impl FullScan<'_, '_> {
     }
 
     /// Checks the next pieces and advances `after` past them. Returns whether more may remain.
-    async fn scan_next_page(
+    async fn sweep_and_check_next_page(
         &mut self,
         only_group: Option<GroupId>,
         after: &mut Option<ChunkId>,
@@ -281,7 +283,7 @@ impl FullScan<'_, '_> {
         let _step_guard = checker.step_lock.lock().await;
         let pieces = checker.with_store_blocking(move |store| store.list_with_damage(from, PIECES_PER_STEP)).await?;
         metrics::counter!("cairn_index_entries_read_total").increment(pieces.len() as u64);
-        let (map, _) = checker.map_and_change();
+        let (map, _) = checker.observe_map_change();
         for group_pieces in pieces.chunk_by(|(left, ..), (right, ..)| left.group == right.group) {
             let last = group_pieces[group_pieces.len() - 1].0;
             if only_group.is_some_and(|only_group| last.group > only_group) {

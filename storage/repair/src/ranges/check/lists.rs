@@ -47,7 +47,7 @@ pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
         misplaced.set(disk.progress.misplaced_count() as f64);
         let started = Instant::now();
         let additions = disk.store.worklist_addition_count(Worklist::New);
-        let (_, change) = checker.map_and_change();
+        let (_, change) = checker.observe_map_change();
         let pass = if empty_at == Some(additions) {
             Ok(WorklistPassResult::default())
         } else {
@@ -71,7 +71,7 @@ pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
         }
         let deadline = Instant::now() + delay.saturating_sub(POLL_INTERVAL);
         sleep_until_next_poll().await;
-        while Instant::now() < deadline && checker.map_and_change().1.map_epoch == change.map_epoch {
+        while Instant::now() < deadline && checker.observe_map_change().1.map_epoch == change.map_epoch {
             sleep_until_next_poll().await;
         }
     }
@@ -111,7 +111,7 @@ pub async fn run_garbage_checks(checker: &PieceChecker<'_>) {
             // The full scan after a loss puts all damaged pieces on this list.
             if has_losses && is_loss_listed && lost_tracker.loss_count() == losses {
                 let needed = pass.lost_segments;
-                checker.with_store_blocking(move |store| store.finish_loss_scan(losses, &needed)).await?;
+                checker.with_store_blocking(move |store| store.forget_resolved_lost_segments(losses, &needed)).await?;
             }
             Ok::<bool, DiskError>(true)
         };
@@ -169,7 +169,7 @@ async fn sweep_and_check_worklist(checker: &PieceChecker<'_>, list: Worklist) ->
         let step_guard = checker.step_lock.lock().await;
         let page = checker.with_store_blocking(move |store| read_worklist_page(store, list, after)).await?;
         pass.had_items |= !page.is_empty();
-        let (map, change) = checker.map_and_change();
+        let (map, change) = checker.observe_map_change();
         let delay = checker.new_piece_delay(&change);
         // A filling disk may have listed the row before a write under the previous map arrived. Whether it lacks the
         // piece shows only when it has finished.

@@ -98,7 +98,7 @@ struct PieceChecker<'a> {
 
 impl PieceChecker<'_> {
     /// Returns the current cluster map, and when it changed.
-    fn map_and_change(&self) -> (Arc<ClusterMap>, ObservedMapChange) {
+    fn observe_map_change(&self) -> (Arc<ClusterMap>, ObservedMapChange) {
         let map = self.disk.node.client().map();
         let mut change = self.last_change.lock();
         if change.map_epoch != map.epoch {

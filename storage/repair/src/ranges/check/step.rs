@@ -44,7 +44,7 @@ impl PieceChecker<'_> {
         let disk = self.disk;
         let source_list = items.first().map(|item| item.list);
         let sweep_result = mark_and_sweep(&*disk.node, &disk.store, &disk.scan_progress, group, pieces).await?;
-        let (map, change) = self.map_and_change();
+        let (map, change) = self.observe_map_change();
         let now = now_ms();
         let delay = self.new_piece_delay(&change);
         // The lists on which each piece must be after this step.
@@ -101,7 +101,8 @@ impl PieceChecker<'_> {
         list_entries.extend(unchecked.iter().map(|id| (Worklist::New, *id)));
         if source_list == Some(Worklist::Garbage) {
             // A hint precedes the removal of its reference, so keep what only deleted objects reference.
-            let needed = disk.node.client().check_chunks_needed(group, live.iter().map(|id| id.hash).collect()).await?;
+            let needed =
+                disk.node.client().query_which_chunks_needed(group, live.iter().map(|id| id.hash).collect()).await?;
             let deleted = live.into_iter().zip(needed).filter(|(_, needed)| !needed);
             list_entries.extend(deleted.map(|(id, _)| (Worklist::Garbage, id)));
         }

@@ -15,7 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Queues the needed chunks that may lack pieces for repair, so that the status counts them. Returns their number. Disks
 /// sweep independently, so any number of pieces can be left. Without placement by ranges, all chunks are queued.
 /// Retries until every metadata group has been checked.
-pub async fn audit_all_references(client: &Client) -> u64 {
+pub async fn queue_all_incomplete_chunks(client: &Client) -> u64 {
     // The map that a node starts with may be a placeholder without groups.
     let groups: Vec<GroupId> = loop {
         match client.read(ROOT_GROUP, queries::Map {}).await {
@@ -27,7 +27,7 @@ pub async fn audit_all_references(client: &Client) -> u64 {
     for group in groups {
         let mut progress = AuditProgress::default();
         loop {
-            match audit_group(client, group, &mut progress).await {
+            match queue_incomplete_chunks_of_group(client, group, &mut progress).await {
                 Ok(true) => break,
                 Ok(false) => tracing::debug!(%group, "the audit waits for disks that are down"),
                 Err(error) => tracing::debug!(%group, %error, "failed to audit references; will retry"),
@@ -47,7 +47,11 @@ struct AuditProgress {
 }
 
 /// Continues the audit of a group, and returns whether it is finished.
-async fn audit_group(client: &Client, group: GroupId, progress: &mut AuditProgress) -> Result<bool, FillError> {
+async fn queue_incomplete_chunks_of_group(
+    client: &Client,
+    group: GroupId,
+    progress: &mut AuditProgress,
+) -> Result<bool, FillError> {
     let group_error = |error| FillError::Group(group, error);
     loop {
         // Skip the prefixes that no reference has.

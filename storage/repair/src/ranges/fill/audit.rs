@@ -7,7 +7,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::client::restore::{AwaitedChunks, find_awaited_chunks};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskState, GroupId, Slot};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, query_disks_for_pieces};
 
 use super::FillError;
 
@@ -68,7 +68,7 @@ impl<'a> ReferenceAudit<'a> {
     pub async fn next_incomplete_chunks(&mut self) -> Result<Option<Vec<(usize, ReferenceHash)>>, FillError> {
         let Some(mut candidates) = self.next_page().await? else { return Ok(None) };
         self.locate_and_retain(&mut candidates, SearchScope::Rows, |chunk, located| {
-            !has_all_pieces(self.map, chunk, located)
+            !is_complete_on_available_slots(self.map, chunk, located)
         })
         .await;
         self.omit_chunks_awaiting_restore(&mut candidates, |_| false).await?;
@@ -100,7 +100,7 @@ impl<'a> ReferenceAudit<'a> {
             candidates.iter().map(|(_, hash)| ChunkId { group: self.group, hash: *hash }).collect();
         let mut located = Vec::new();
         for batch in chunks.chunks((MAX_LOOKUPS_PER_SEARCH / self.map.disks.len().max(1)).max(1)) {
-            located.extend(locate_pieces(self.client, self.map, batch, scope).await);
+            located.extend(query_disks_for_pieces(self.client, self.map, batch, scope).await);
         }
         let mut results = chunks.iter().zip(&located);
         candidates.retain(|_| results.next().is_none_or(|(chunk, located)| should_keep(chunk, located)));
@@ -125,7 +125,7 @@ impl<'a> ReferenceAudit<'a> {
         candidates: Vec<(usize, ReferenceHash)>,
     ) -> Result<Vec<(usize, ReferenceHash)>, FillError> {
         let needed =
-            self.client.check_chunks_needed(self.group, candidates.iter().map(|(_, hash)| *hash).collect()).await;
+            self.client.query_which_chunks_needed(self.group, candidates.iter().map(|(_, hash)| *hash).collect()).await;
         let needed = needed.map_err(|error| FillError::Group(self.group, error))?;
         Ok(candidates.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect())
     }
@@ -133,7 +133,7 @@ impl<'a> ReferenceAudit<'a> {
 
 /// Whether the chunk is readable in a form of which no slot lacks its piece. Slots that are filling, or whose disks are
 /// gone or down, are exempt: the status accounts for those already.
-fn has_all_pieces(map: &ClusterMap, chunk: &ChunkId, located: &LocatedPieces) -> bool {
+fn is_complete_on_available_slots(map: &ClusterMap, chunk: &ChunkId, located: &LocatedPieces) -> bool {
     let is_removed = |disk| map.disk(disk).is_none_or(|entry| entry.state == DiskState::Removed);
     let is_exempt = |slot: &Slot| slot.filling || located.unreachable.contains(&slot.disk) || is_removed(slot.disk);
     located.readable_forms().into_iter().any(|form| {

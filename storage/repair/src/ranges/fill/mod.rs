@@ -32,7 +32,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use self::all_references::audit_all_references;
+pub use self::all_references::queue_all_incomplete_chunks;
 use self::audit::ReferenceAudit;
 use self::listing::SpanListing;
 use self::pull::PiecePuller;
@@ -153,7 +153,7 @@ pub async fn run_fill(disk: &RangeDisk) {
     loop {
         let change_count = node.generation();
         let map = node.client().map();
-        let outcome = run_pass_and_save(disk, &filler, &map).await.unwrap_or_else(|error| {
+        let outcome = fill_rows_and_save_if_done(disk, &filler, &map).await.unwrap_or_else(|error| {
             tracing::warn!(disk = %disk.id, %error, "failed to access the note on filled rows; will retry");
             FillPassOutcome::Stuck
         });
@@ -173,7 +173,7 @@ pub async fn run_fill(disk: &RangeDisk) {
 }
 
 /// Runs one pass, and stores [`FILLED_NOTE`] once all rows are filled.
-async fn run_pass_and_save(
+async fn fill_rows_and_save_if_done(
     disk: &RangeDisk,
     filler: &RowFiller<'_>,
     map: &ClusterMap,
@@ -250,7 +250,7 @@ impl<'a> RowFiller<'a> {
             }
             // Audit once the other rows are listed, so that all share one pass over the references.
             for (form, rows) in unproven.iter().filter(|_| by_source.is_empty()) {
-                match self.audit_rows(map, *form, rows).await {
+                match self.audit_rows_and_queue_lost_chunks(map, *form, rows).await {
                     Ok(has_finished) => has_advanced |= has_finished,
                     Err(error) => tracing::debug!(disk = %self.disk, %error, "failed to audit rows; will retry"),
                 }
@@ -318,7 +318,7 @@ impl<'a> RowFiller<'a> {
     /// Looks for referenced chunks in `rows` that cannot be read. Each row comes with whether absent disks may return to
     /// it: such a row then waits for them. In the others the chunks are lost, and are queued for repair so that the
     /// status counts them. Returns whether any row was finished.
-    async fn audit_rows(
+    async fn audit_rows_and_queue_lost_chunks(
         &self,
         map: &ClusterMap,
         form: StorageForm,
@@ -343,7 +343,7 @@ impl<'a> RowFiller<'a> {
                     self.progress.stranded_rows.lock().insert(rows[index].slot.version);
                 }
                 let lost = BTreeMap::from([(group, lost.into_iter().map(|(_, hash)| hash).collect())]);
-                self.puller(map).queue_repairs_if_needed(lost).await?;
+                self.puller(map).queue_repair_of_needed_chunks(lost).await?;
                 if self.is_map_outdated(map) {
                     return Ok(false);
                 }

@@ -14,7 +14,7 @@ use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::shard::is_piece_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, StorageForm};
 use cairn_storage_erasure::locate::{
-    LocatedPieces, SearchScope, locate_pieces, read_verified_chunk, read_verified_piece, run_blocking,
+    LocatedPieces, SearchScope, query_disks_for_pieces, read_verified_chunk, read_verified_piece, run_blocking,
 };
 use cairn_storage_erasure::stripe;
 use futures::{StreamExt, TryStreamExt};
@@ -71,17 +71,22 @@ impl PiecePuller<'_> {
         self.remaining_pieces.fetch_add(count, Ordering::Relaxed);
         let unfetched = match form {
             StorageForm::Copies => {
-                self.pull_copies(source, missing.into_iter().map(|(_, piece)| piece).collect()).await?
+                self.pull_copies_returning_unfetched(source, missing.into_iter().map(|(_, piece)| piece).collect())
+                    .await?
             }
             StorageForm::Shards(_) => missing.into_iter().map(|(id, _)| id).collect(),
         };
-        self.pull_individually(unfetched).await?;
+        self.pull_each_or_queue_repair(unfetched).await?;
         self.remaining_pieces.fetch_sub(count, Ordering::Relaxed);
         Ok(())
     }
 
     /// Fetches and stores `copies`. Returns those that `source` could not serve.
-    async fn pull_copies(&self, source: DiskId, copies: Vec<PieceStat>) -> Result<Vec<ChunkId>, FillError> {
+    async fn pull_copies_returning_unfetched(
+        &self,
+        source: DiskId,
+        copies: Vec<PieceStat>,
+    ) -> Result<Vec<ChunkId>, FillError> {
         let copies = self.query_and_drop_unreferenced(copies, |copy| copy.is_marked.then_some(copy.id)).await?;
         let mut transfers = Vec::new();
         for batch in split_into_batches(&copies) {
@@ -90,13 +95,17 @@ impl PiecePuller<'_> {
                 self.require_space(len)?;
                 let _reservation = self.admit_transfer(len, len.max(MIN_BATCH_MEMORY)).await;
                 let priority = batch.iter().map(|copy| self.priority_for_fetching(copy.id)).max();
-                IoPriority::scope_optional(priority, self.copy_batch(source, batch)).await
+                IoPriority::scope_optional(priority, self.pull_batch_returning_unfetched(source, batch)).await
             });
         }
         futures::stream::iter(transfers).buffer_unordered(CONCURRENT_BATCHES).try_concat().await
     }
 
-    async fn copy_batch(&self, source: DiskId, batch: &[PieceStat]) -> Result<Vec<ChunkId>, FillError> {
+    async fn pull_batch_returning_unfetched(
+        &self,
+        source: DiskId,
+        batch: &[PieceStat],
+    ) -> Result<Vec<ChunkId>, FillError> {
         let to_fill_error = |error| FillError::Disk(source, error);
         let source_disk = require_disk_service(self.node, source)?;
         let fetched: Vec<Option<Vec<Bytes>>> = match batch {
@@ -133,12 +142,12 @@ impl PiecePuller<'_> {
 
     /// Obtains each piece from whichever disks have a part of its chunk, and queues a repair for those that cannot be
     /// obtained.
-    async fn pull_individually(&self, ids: Vec<ChunkId>) -> Result<(), FillError> {
+    async fn pull_each_or_queue_repair(&self, ids: Vec<ChunkId>) -> Result<(), FillError> {
         if ids.is_empty() {
             return Ok(());
         }
         let chunks: Vec<ChunkId> = ids.iter().map(|id| id.chunk_id()).collect();
-        let located = locate_pieces(self.node.client(), self.map, &chunks, SearchScope::Rows).await;
+        let located = query_disks_for_pieces(self.node.client(), self.map, &chunks, SearchScope::Rows).await;
         let pieces = ids.into_iter().zip(located).filter(|(id, located)| !is_converted(*id, located)).collect();
         let maybe_garbage = |(id, located): &(ChunkId, LocatedPieces)| may_be_garbage(*id, located).then_some(*id);
         let pieces = self.query_and_drop_unreferenced(pieces, maybe_garbage).await?;
@@ -148,16 +157,17 @@ impl PiecePuller<'_> {
             let first = index.checked_rem(located.pieces.len()).unwrap_or(0);
             located.pieces.rotate_left(first);
             transfers.push(async move {
-                let is_stored = self.priority_for_fetching(id).scope(Box::pin(self.pull_piece(id, &located))).await?;
+                let is_stored =
+                    self.priority_for_fetching(id).scope(Box::pin(self.pull_or_rebuild_piece(id, &located))).await?;
                 Ok::<_, FillError>((!is_stored).then_some(id))
             });
         }
         let lost: Vec<_> = futures::stream::iter(transfers).buffer_unordered(CONCURRENT_PIECES).try_collect().await?;
-        self.queue_repairs_if_needed(hashes_by_group(lost.into_iter().flatten())).await
+        self.queue_repair_of_needed_chunks(hashes_by_group(lost.into_iter().flatten())).await
     }
 
     /// Obtains and stores one piece. Returns false if the piece cannot be obtained.
-    async fn pull_piece(&self, id: ChunkId, located: &LocatedPieces) -> Result<bool, FillError> {
+    async fn pull_or_rebuild_piece(&self, id: ChunkId, located: &LocatedPieces) -> Result<bool, FillError> {
         let client = self.node.client();
         for (disk, piece) in &located.pieces {
             if piece.id != id {
@@ -268,11 +278,11 @@ impl PiecePuller<'_> {
     }
 
     /// Queues the chunks that an object or upload needs, so that status stays degraded until they are repaired.
-    pub async fn queue_repairs_if_needed(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
+    pub async fn queue_repair_of_needed_chunks(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
         let client = self.node.client();
         for (group, hashes) in lost {
             let to_fill_error = |error| FillError::Group(group, error);
-            let needed = client.check_chunks_needed(group, hashes.clone()).await.map_err(to_fill_error)?;
+            let needed = client.query_which_chunks_needed(group, hashes.clone()).await.map_err(to_fill_error)?;
             let hashes: Vec<_> =
                 hashes.into_iter().zip(needed).filter_map(|(hash, is_needed)| is_needed.then_some(hash)).collect();
             if !hashes.is_empty() {

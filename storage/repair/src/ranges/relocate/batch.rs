@@ -11,7 +11,7 @@ use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::memory;
 use cairn_storage_base::shard::{ShardTrailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, PlacementTable};
-use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, locate_pieces, run_blocking};
+use cairn_storage_erasure::locate::{LocatedPieces, SearchScope, query_disks_for_pieces, run_blocking};
 use futures::StreamExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -95,8 +95,8 @@ impl RelocationBatch<'_> {
             }
         }
         let confirmed = self.touch_and_verify_targets(complete).await;
-        let decodable = self.retain_decodable(confirmed).await;
-        let released = self.release_old_pieces(&decodable).await;
+        let decodable = self.verify_and_retain_decodable(confirmed).await;
+        let released = self.delete_old_pieces(&decodable).await;
         let mut moved = 0;
         for job in decodable.iter().filter(|job| released.contains(&(self.disk.id, job.piece.id))) {
             outcomes[job.batch_index] = RelocationOutcome::Done;
@@ -130,7 +130,7 @@ impl RelocationBatch<'_> {
         run_blocking(lookups).await.unwrap_or_default()
     }
 
-    async fn remove_deleted_jobs(&self, jobs: &mut Vec<RelocationJob>) {
+    async fn drop_jobs_of_deleted_pieces(&self, jobs: &mut Vec<RelocationJob>) {
         let deleted = self.find_deleted(jobs.iter().map(|job| job.piece.id).collect()).await;
         jobs.retain(|job| !deleted.contains(&job.piece.id));
     }
@@ -141,17 +141,17 @@ impl RelocationBatch<'_> {
         let indexes = if self.options.is_retiring {
             (0..pieces.len()).collect()
         } else {
-            self.find_referenced_and_mark_rest(pieces, outcomes).await
+            self.split_referenced_from_garbage(pieces, outcomes).await
         };
         let chunks: Vec<ChunkId> = indexes.iter().map(|batch_index| pieces[*batch_index].id.chunk_id()).collect();
-        let located = locate_pieces(node.client(), self.map, &chunks, SearchScope::Rows).await;
+        let located = query_disks_for_pieces(node.client(), self.map, &chunks, SearchScope::Rows).await;
         let is_up = |disk| node.client().is_up(disk);
         let mut jobs = Vec::new();
         for (batch_index, located) in indexes.into_iter().zip(located) {
             let map = self.map;
             let disk = self.disk.id;
             let piece = pieces[batch_index];
-            let Some(chunk_len) = self.determine_chunk_len(&piece, &located).await else { continue };
+            let Some(chunk_len) = self.infer_or_fetch_chunk_len(&piece, &located).await else { continue };
             let is_repair =
                 map.layout.belongs_on(&piece.id, piece.len, disk) || conversion_frees_space(map, &piece, chunk_len);
             let has_space =
@@ -177,7 +177,7 @@ impl RelocationBatch<'_> {
 
     /// Returns the positions of the referenced pieces, and marks the unreferenced ones as garbage. Confirming those
     /// would touch them, and so delay their deletion.
-    async fn find_referenced_and_mark_rest(
+    async fn split_referenced_from_garbage(
         &self,
         pieces: &[PieceStat],
         outcomes: &mut [RelocationOutcome],
@@ -210,7 +210,7 @@ impl RelocationBatch<'_> {
     }
 
     /// Returns the length of the piece's chunk, or an upper bound that leads to the same choice of copies or shards.
-    async fn determine_chunk_len(&self, piece: &PieceStat, located: &LocatedPieces) -> Option<u32> {
+    async fn infer_or_fetch_chunk_len(&self, piece: &PieceStat, located: &LocatedPieces) -> Option<u32> {
         let layout = &self.map.layout;
         let others = || located.pieces.iter().map(|(_, other)| other);
         if let Some(decisive) = std::iter::once(piece).chain(others()).find(|piece| is_form_unambiguous(layout, piece))
@@ -252,14 +252,14 @@ impl RelocationBatch<'_> {
         bytes: u32,
     ) -> Vec<(RelocationJob, Result<(), TransferError>)> {
         if bytes > 0 {
-            self.remove_deleted_jobs(&mut jobs).await;
+            self.drop_jobs_of_deleted_pieces(&mut jobs).await;
             if jobs.is_empty() {
                 return Vec::new();
             }
             let started = Instant::now();
             self.disk.node.pace().throttle(bytes).await;
             *self.throttled_time.lock() += started.elapsed();
-            self.remove_deleted_jobs(&mut jobs).await;
+            self.drop_jobs_of_deleted_pieces(&mut jobs).await;
         }
         let max_in_flight = transfer_concurrency(&jobs);
         let transfers = futures::stream::iter(jobs).map(|mut job| async move {
@@ -290,7 +290,7 @@ impl RelocationBatch<'_> {
             }
             Ok(confirmed)
         };
-        let confirmed = self.pieces_confirmed_by_disk_calls(requests.collect(), call).await;
+        let confirmed = self.call_disks_and_collect_successes(requests.collect(), call).await;
         let failed: Vec<PieceLocation> = targets.into_iter().filter(|target| !confirmed.contains(target)).collect();
         for (disk, id) in failed.into_iter().take(MAX_DIAGNOSED_PIECES) {
             // A disk keeps listing a piece that gives read errors, so only the repair queue replaces it.
@@ -309,7 +309,7 @@ impl RelocationBatch<'_> {
     }
 
     /// Returns the jobs whose target is not shards of a new form, or decodes through its parity.
-    async fn retain_decodable(&self, jobs: Vec<RelocationJob>) -> Vec<RelocationJob> {
+    async fn verify_and_retain_decodable(&self, jobs: Vec<RelocationJob>) -> Vec<RelocationJob> {
         let max_in_flight = transfer_concurrency(&jobs);
         let trials = futures::stream::iter(jobs).map(|job| async move {
             if job.plan.changes_form()
@@ -326,18 +326,18 @@ impl RelocationBatch<'_> {
     }
 
     /// Has the disks delete the jobs' old pieces, and returns those that were deleted.
-    async fn release_old_pieces(&self, jobs: &[RelocationJob]) -> HashSet<PieceLocation> {
+    async fn delete_old_pieces(&self, jobs: &[RelocationJob]) -> HashSet<PieceLocation> {
         let mut requests = Vec::new();
         for (disk, PieceStat { id, touched_ms, .. }) in jobs.iter().flat_map(|job| job.plan.to_release.iter().copied())
         {
             requests.push((disk, id, PieceRelease { id, epoch: self.map.layout.assignment_epoch(&id), touched_ms }));
         }
         let call = |disk: Arc<dyn RepairService>, pieces| async move { disk.ranges()?.release(pieces).await };
-        self.pieces_confirmed_by_disk_calls(requests, call).await
+        self.call_disks_and_collect_successes(requests, call).await
     }
 
     /// Sends each disk its requests, and returns the pieces for which the result is true.
-    async fn pieces_confirmed_by_disk_calls<T: Copy, F: Future<Output = Result<Vec<bool>, DiskError>>>(
+    async fn call_disks_and_collect_successes<T: Copy, F: Future<Output = Result<Vec<bool>, DiskError>>>(
         &self,
         requests: Vec<(DiskId, ChunkId, T)>,
         call: impl Fn(Arc<dyn RepairService>, Vec<T>) -> F,
@@ -382,7 +382,7 @@ impl RelocationBatch<'_> {
         if self.map.layout.table(id.form()).is_some_and(has_unreachable) {
             return RelocationOutcome::Blocked;
         }
-        match self.disk.node.client().check_chunks_needed(chunk.group, vec![chunk.hash]).await.as_deref() {
+        match self.disk.node.client().query_which_chunks_needed(chunk.group, vec![chunk.hash]).await.as_deref() {
             Ok([false]) if self.options.is_retiring && located.readable_forms().is_empty() => {
                 RelocationOutcome::Garbage
             }

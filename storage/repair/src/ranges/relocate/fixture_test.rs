@@ -210,7 +210,7 @@ impl RepairService for FixtureDisk {
     }
 
     fn verify(&self, id: ChunkId) -> FixtureFuture<'_, ()> {
-        self.store.verify_read_only(id).boxed()
+        self.store.verify_without_repair(id).boxed()
     }
 
     unused! {

@@ -15,7 +15,7 @@ use cairn_storage_base::types::{
     StorageForm,
 };
 use cairn_storage_chunk::Worklist;
-use cairn_storage_erasure::locate::{SearchScope, locate_pieces};
+use cairn_storage_erasure::locate::{SearchScope, query_disks_for_pieces};
 use cairn_storage_erasure::stripe;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -448,7 +448,7 @@ async fn copies_are_not_replaced_by_shards_that_one_node_could_destroy() {
     for (nodes, converts) in [([0, 1, 2, 0, 1], true), ([0, 1, 2, 0, 0], false)] {
         fixture.change_map(|map| map.disks.iter_mut().zip(nodes).for_each(|(disk, node)| disk.node.0 = node));
         let map = fixture.client().map();
-        let located = locate_pieces(fixture.client(), &map, &[id], SearchScope::Rows).await.remove(0);
+        let located = query_disks_for_pieces(fixture.client(), &map, &[id], SearchScope::Rows).await.remove(0);
         let (disk, piece) = located.pieces[0];
         let is_up = &|_| true;
         let has_space = &|_, _| true;
@@ -463,7 +463,8 @@ async fn copies_are_not_replaced_by_shards_that_one_node_could_destroy() {
 async fn a_third_copy_stays_while_only_two_disks_are_in_service() {
     let fixture = fixture();
     let id = fixture.put_copies(1, LONG_CHUNK_LEN, &[0, 1, 2]).await;
-    let located = locate_pieces(fixture.client(), &fixture.client().map(), &[id], SearchScope::Rows).await.remove(0);
+    let located =
+        query_disks_for_pieces(fixture.client(), &fixture.client().map(), &[id], SearchScope::Rows).await.remove(0);
     for (others, is_released) in [(DiskState::Out, false), (DiskState::Draining, true)] {
         fixture.change_map(|map| {
             map.disks[2..].iter_mut().for_each(|disk| disk.state = others);

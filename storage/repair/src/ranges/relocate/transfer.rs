@@ -5,8 +5,8 @@ use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_api::status::PieceStat;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, ShardTable, StorageForm};
 use cairn_storage_erasure::locate::{
-    LocatedPieces, SearchScope, locate_pieces, read_and_decode_stripe, read_verified_chunk, read_verified_piece,
-    run_blocking,
+    LocatedPieces, SearchScope, query_disks_for_pieces, read_and_decode_stripe, read_verified_chunk,
+    read_verified_piece, run_blocking,
 };
 use cairn_storage_erasure::stripe;
 use futures::future::join_all;
@@ -79,7 +79,7 @@ impl ChunkTransfer<'_> {
             return Ok(vec![data; missing.len()]);
         };
         let refusal = |reason: String| TransferError::Disk(DiskError::Refused(reason));
-        if !scheme.applies_to_len(total_len(&data)) {
+        if !scheme.is_long_enough_to_shard(total_len(&data)) {
             return Err(refusal(format!("the chunk is too short for {scheme}")));
         }
         let shards = run_blocking(move || stripe::encode_shards(chunk, scheme, &data)).await?;
@@ -105,8 +105,10 @@ impl ChunkTransfer<'_> {
         {
             map.layout.retiring.push(ShardTable { scheme, table });
         }
-        let everywhere =
-            locate_pieces(self.client, &map, &[chunk], SearchScope::Everywhere).await.pop().unwrap_or_default();
+        let everywhere = query_disks_for_pieces(self.client, &map, &[chunk], SearchScope::Everywhere)
+            .await
+            .pop()
+            .unwrap_or_default();
         match read_verified_chunk(self.client, chunk, &everywhere).await {
             Ok(data) => Ok(data),
             Err(error @ (DiskError::Busy | DiskError::Unavailable(_))) => Err(error.into()),

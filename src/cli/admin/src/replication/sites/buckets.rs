@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{BucketCopy, SiteBucket};
-use cairn_gateway_protocol::bucket_settings::setting_names;
+use cairn_gateway_protocol::bucket_settings::setting_name_and_subresource;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::record::BucketSetting;
@@ -16,7 +16,12 @@ use super::site::SiteState;
 use crate::declare::UnsignedRequest;
 
 /// Plans the versioning that replication needs at the source. It cannot be undone, so the operator must ask for it.
-pub(super) fn plan_versioning(plan: &mut SiteSyncPlan, from: &SiteState, names: &BTreeSet<String>, may_enable: bool) {
+pub(super) fn plan_source_versioning(
+    plan: &mut SiteSyncPlan,
+    from: &SiteState,
+    names: &BTreeSet<String>,
+    may_enable: bool,
+) {
     for (name, _) in from.buckets.iter().filter(|(name, bucket)| names.contains(*name) && !bucket.versioned) {
         let item = format!("buckets.{name}");
         if !may_enable {
@@ -58,7 +63,7 @@ pub(super) fn plan_bucket_settings_copy(
             plan.add_bucket_problem(name, "it could become public without its public_access_block; do not except that");
         }
         // The setting is stored only while ACLs are enabled.
-        if new.settings.contains_key(setting_names(BucketSetting::OwnershipControls).name) {
+        if new.settings.contains_key(setting_name_and_subresource(BucketSetting::OwnershipControls).name) {
             plan.warnings.push(format!(
                 "{item} has ACLs enabled, so its replicas belong to the replication user, and only identity policies \
                  give access to them; set its object ownership to BucketOwnerEnforced"
@@ -70,9 +75,10 @@ pub(super) fn plan_bucket_settings_copy(
         {
             plan.add_bucket_problem(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
         }
-        if let Some(description) =
-            old.map_or_else(|| Some("create".to_owned()), |old| diff_settings(plan, name, &old.copy, &new))
-        {
+        if let Some(description) = old.map_or_else(
+            || Some("create".to_owned()),
+            |old| diff_settings_and_add_problems(plan, name, &old.copy, &new),
+        ) {
             plan.add_change(
                 &item,
                 description,
@@ -90,7 +96,8 @@ fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: O
     let old = old.map(|old| old.copy.clone()).unwrap_or_default();
     new.settings.retain(|setting, _| !is_excepted(setting));
     new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_excepted(setting)));
-    new.settings.insert(setting_names(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));
+    new.settings
+        .insert(setting_name_and_subresource(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));
     if is_excepted("quota") {
         (new.quota_bytes, new.quota_objects) = (old.quota_bytes, old.quota_objects);
     }
@@ -104,12 +111,17 @@ fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: O
 fn owner_and_grantees(bucket: &BucketCopy) -> BTreeSet<String> {
     let lists = [BucketSetting::Acl, BucketSetting::Grants]
         .into_iter()
-        .filter_map(|setting| bucket.settings.get(setting_names(setting).name));
+        .filter_map(|setting| bucket.settings.get(setting_name_and_subresource(setting).name));
     let entries = lists.flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap_or_default());
     entries.filter_map(|entry| entry[0].as_str().map(str::to_owned)).chain([bucket.owner.clone()]).collect()
 }
 
-fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
+fn diff_settings_and_add_problems(
+    plan: &mut SiteSyncPlan,
+    name: &str,
+    old: &BucketCopy,
+    new: &BucketCopy,
+) -> Option<String> {
     let item = format!("buckets.{name}");
     if old.owner != new.owner {
         plan.add_bucket_problem(
@@ -121,7 +133,7 @@ fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &Bu
             ),
         );
     }
-    let lock = setting_names(BucketSetting::ObjectLock).name;
+    let lock = setting_name_and_subresource(BucketSetting::ObjectLock).name;
     if old.settings.contains_key(lock) && !new.settings.contains_key(lock) {
         plan.add_bucket_problem(
             name,
@@ -146,5 +158,9 @@ fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &Bu
 fn public_access_block(bucket: &BucketCopy) -> PublicAccessBlock {
     let decode =
         |text| serde_json::from_slice(&hex::decode(text).unwrap_or_default()).unwrap_or(PublicAccessBlock::ALL);
-    bucket.settings.get(setting_names(BucketSetting::PublicAccessBlock).name).map(decode).unwrap_or_default()
+    bucket
+        .settings
+        .get(setting_name_and_subresource(BucketSetting::PublicAccessBlock).name)
+        .map(decode)
+        .unwrap_or_default()
 }

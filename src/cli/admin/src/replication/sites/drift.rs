@@ -19,17 +19,17 @@ use crate::replication::verify::ReplicationScope;
 ///
 /// # Errors
 /// The target's keys are given, but a site cannot be read.
-pub async fn add_to_report(
+pub async fn fetch_drift_into_report(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     options: &SitePairArgs,
     report: &mut ComparisonReport,
 ) -> Result<()> {
-    let result = find_drift(endpoint, scope, options, report).await;
+    let result = compare_sites_into_report(endpoint, scope, options, report).await;
     result.inspect_err(|error| report.not_compared.push(format!("identities and bucket settings: {error}")))
 }
 
-async fn find_drift(
+async fn compare_sites_into_report(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     options: &SitePairArgs,

@@ -53,13 +53,14 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
             role(name).and_then(SiteRole::failed_over_at_ms).is_some() || !primary.state.replicates_to(name, local_name)
         });
         // Only a new primary is known to lack identities because they were lost, and not because they were revoked.
-        let shared_until_ms = if names.iter().any(|name| !primary.state.rules_to_target(name, local_name).is_empty()) {
-            since_ms
-        } else {
-            0
-        };
+        let shared_until_ms =
+            if names.iter().any(|name| !primary.state.rules_to_namesake_at_target(name, local_name).is_empty()) {
+                since_ms
+            } else {
+                0
+            };
         let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
-            buckets::plan_versioning(plan, from, &names, enable_versioning);
+            buckets::plan_source_versioning(plan, from, &names, enable_versioning);
             let to = identities::plan_identity_copy(plan, from, to, shared_until_ms);
             buckets::plan_bucket_settings_copy(plan, from, &to, &names);
             let back = ReplicationLink { sender: from, side: SiteSide::Source, target };
@@ -84,7 +85,7 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
     if !common.dry_run {
         let mut shortfalls = Vec::new();
         for (sender, receiver) in [(&standby, target), (&primary, local_name)] {
-            shortfalls.extend(objects::resync_to_target(&mut outcome, sender, receiver, &names).await?);
+            shortfalls.extend(objects::resync_and_describe_shortfall(&mut outcome, sender, receiver, &names).await?);
         }
         outcome.verified = shortfalls.is_empty();
         ensure!(
@@ -150,8 +151,8 @@ fn plan_two_way_replication(
             name,
             !primary.replicates_to(name, forward.target) || primary.is_primary_from_other_cluster(name, forward.target),
         );
-        let is_unrelated = standby.rules_to_target(name, back.target).is_empty()
-            && primary.rules_to_target(name, forward.target).is_empty()
+        let is_unrelated = standby.rules_to_namesake_at_target(name, back.target).is_empty()
+            && primary.rules_to_namesake_at_target(name, forward.target).is_empty()
             && primary.buckets.get(name).is_some_and(|bucket| !bucket.empty);
         forward.plan_rule(
             plan,

@@ -134,7 +134,7 @@ async fn sync_from_primary(
     };
     outcome.apply_until_converged(common, &mut primary, Some(standby), build_plan).await?;
     if !common.dry_run && !replicated.is_empty() {
-        shortfalls.extend(objects::resync_to_target(outcome, &primary, &local_name, &replicated).await?);
+        shortfalls.extend(objects::resync_and_describe_shortfall(outcome, &primary, &local_name, &replicated).await?);
         check_shortfalls(&shortfalls)?;
         outcome.verified = replicated == *names && shortfalls.is_empty() && !is_restored;
     }

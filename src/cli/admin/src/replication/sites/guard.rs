@@ -11,7 +11,7 @@ use super::site::SiteConnection;
 use crate::replication::verify::ReplicationScope;
 
 /// Fails if a selected target is the other site of a pair and may have the newer data, or if that cannot be checked.
-pub async fn check_overwrite(
+pub async fn refuse_overwriting_newer_site(
     endpoint: &AdminEndpoint,
     scope: &ReplicationScope,
     options: &OtherSiteArgs,

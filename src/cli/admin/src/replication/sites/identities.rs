@@ -27,7 +27,7 @@ pub(super) fn plan_identity_copy(
     let mut planner = IdentityPlanner { plan, from: &from.site, to: to.clone(), shared_until_ms };
     planner.exclude_replication_users();
     planner.plan_user_renames();
-    planner.revoke_missing_identities();
+    planner.plan_revoking_missing_identities();
     planner.plan_policies_and_groups();
     for (name, user) in &from.site.users {
         if !planner.plan.is_excepted("users", name) {
@@ -143,7 +143,7 @@ impl IdentityPlanner<'_> {
         }
     }
 
-    fn revoke_missing_identities(&mut self) {
+    fn plan_revoking_missing_identities(&mut self) {
         let plan = &mut *self.plan;
         let from = self.from;
         let to = &mut self.to.site;

@@ -19,7 +19,7 @@ use crate::replication::verify::ReplicationScope;
 const PROBE_DELAYS_MS: [u64; 3] = [200, 800, 2_000];
 
 /// Checks that the sender's gateway reaches a bucket at `target` with its own URL, certificates and key.
-pub(super) async fn probe_target(sender: &SiteConnection, target: &str, bucket: &str) -> Result<()> {
+pub(super) async fn probe_target_with_retries(sender: &SiteConnection, target: &str, bucket: &str) -> Result<()> {
     let step = ComparisonStep { target: target.to_owned(), destination: bucket.to_owned(), cursor: None };
     let attempt = || sender.endpoint.call(routes::verify_replication(bucket, &step).with_flag("dry-run", true));
     for delay in PROBE_DELAYS_MS {
@@ -35,7 +35,7 @@ pub(super) async fn probe_target(sender: &SiteConnection, target: &str, bucket: 
 
 /// Sends `target` every version that `sender` has in `buckets`, and compares them. Returns a description of the
 /// versions that `target` still lacks, if there are any.
-pub(super) async fn resync_to_target(
+pub(super) async fn resync_and_describe_shortfall(
     outcome: &mut SiteSyncOutcome,
     sender: &SiteConnection,
     target: &str,
@@ -65,7 +65,7 @@ pub(super) async fn resync_to_target(
             outln!("  {}", escape_for_terminal(note));
         }
     }
-    let lacking = report.missing_or_changed();
+    let lacking = report.missing_or_changed_count();
     let url = &sender.endpoint.url;
     outcome.objects.push(report);
     Ok((lacking > 0).then(|| {

@@ -15,7 +15,7 @@ use super::{SiteCommandArgs, identities};
 
 /// Applies `build_plan` to as many of `names` as possible, and adds the obstacles to the outcome's problems. Returns the
 /// buckets that are up to date, or `None` if the identities are not.
-pub(super) async fn converge_partially(
+pub(super) async fn apply_plan_skipping_failures(
     outcome: &mut SiteSyncOutcome,
     common: &SiteCommandArgs,
     from: &mut SiteConnection,

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cairn_gateway_admin_types::site::{SiteKey, SiteUser};
-use cairn_gateway_protocol::bucket_settings::setting_names;
+use cairn_gateway_protocol::bucket_settings::setting_name_and_subresource;
 use cairn_storage_api::meta::record::BucketSetting;
 
 use super::site::SiteState;
@@ -118,7 +118,7 @@ pub(super) fn check_except_items_exist(except: &[String], sites: [&SiteState; 2]
         ["owner", "quota"].contains(&name)
             || BucketSetting::ALL
                 .into_iter()
-                .any(|known| known != BucketSetting::Versioning && setting_names(known).name == name)
+                .any(|known| known != BucketSetting::Versioning && setting_name_and_subresource(known).name == name)
     };
     for item in except {
         let exists = |SiteState { site, buckets }: &SiteState| match item.split_once('.') {

@@ -90,24 +90,24 @@ impl SiteState {
     }
 
     /// Returns the bucket's rules for its namesake at `target`.
-    pub fn rules_to_target(&self, bucket: &str, target: &str) -> Vec<ReplicationRule> {
+    pub fn rules_to_namesake_at_target(&self, bucket: &str, target: &str) -> Vec<ReplicationRule> {
         let all_rules = self.replication_configuration(bucket).unwrap_or_default().rules.into_iter();
         all_rules.filter(|rule| rule.destination.target == target && rule.destination.bucket == bucket).collect()
     }
 
     pub fn role(&self, bucket: &str, target: &str) -> Option<SiteRole> {
-        self.rules_to_target(bucket, target).iter().find_map(SiteRole::from_rule)
+        self.rules_to_namesake_at_target(bucket, target).iter().find_map(SiteRole::from_rule)
     }
 
     /// Returns whether the bucket replicates to `target`. That is not so after a restore, or in a new cluster.
     pub fn replicates_to(&self, bucket: &str, target: &str) -> bool {
-        self.rules_to_target(bucket, target).iter().any(|rule| rule.enabled)
+        self.rules_to_namesake_at_target(bucket, target).iter().any(|rule| rule.enabled)
     }
 
     /// Returns whether the bucket became a primary in another cluster, from whose backup this one was restored.
     pub fn is_primary_from_other_cluster(&self, bucket: &str, target: &str) -> bool {
         let own_rule_id = SiteRole::Primary.rule_id(target, &self.site.cluster);
-        self.rules_to_target(bucket, target)
+        self.rules_to_namesake_at_target(bucket, target)
             .iter()
             .any(|rule| SiteRole::from_rule(rule) == Some(SiteRole::Primary) && rule.id != own_rule_id)
     }
@@ -173,7 +173,7 @@ impl ReplicationLink<'_> {
     ) {
         let item = format!("buckets.{bucket}");
         let target = self.target;
-        let old = self.sender.rules_to_target(bucket, self.target);
+        let old = self.sender.rules_to_namesake_at_target(bucket, self.target);
         let covers_bucket =
             |rule: &ReplicationRule| rule.prefix.is_empty() && rule.tags.is_empty() && rule.delete_markers;
         let id = role.rule_id(target, &self.sender.site.cluster);

@@ -43,8 +43,12 @@ impl SiteConnection {
     }
 
     async fn connect_with_salt(endpoint: AdminEndpoint, salt: String) -> Result<Self> {
-        let mut site =
-            Self { client: RetryingClient::connect_as_root(&endpoint)?, endpoint, state: SiteState::default(), salt };
+        let mut site = Self {
+            client: RetryingClient::for_root_without_session_token(&endpoint)?,
+            endpoint,
+            state: SiteState::default(),
+            salt,
+        };
         site.refresh_state().await?;
         Ok(site)
     }

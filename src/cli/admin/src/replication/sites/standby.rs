@@ -110,11 +110,12 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
     }
     outcome.left_out.insert("cluster settings, user quotas, and the ACLs and annotations of objects".to_owned());
     let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, names: &BTreeSet<String>| {
-        buckets::plan_versioning(plan, from, names, enable_versioning);
+        buckets::plan_source_versioning(plan, from, names, enable_versioning);
         self::plan_standby(plan, from, to, target, names);
     };
     let copy_result = if is_established {
-        partial::converge_partially(&mut outcome, &common, &mut primary, &mut standby, names, build_plan).await
+        partial::apply_plan_skipping_failures(&mut outcome, &common, &mut primary, &mut standby, names, build_plan)
+            .await
     } else {
         let plan_all = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
         outcome.apply_until_converged(&common, &mut primary, Some(&mut standby), plan_all).await?;
@@ -123,7 +124,7 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
     probe_and_print_outcome(outcome, &common, &primary, copy_result).await
 }
 
-/// Prints the outcome, and fails if it has problems. `copy_result` is as [`partial::converge_partially`] returns it.
+/// Prints the outcome, and fails if it has problems. `copy_result` is as [`partial::apply_plan_skipping_failures`] returns it.
 async fn probe_and_print_outcome(
     mut outcome: SiteSyncOutcome,
     common: &SiteCommandArgs,
@@ -133,7 +134,7 @@ async fn probe_and_print_outcome(
     let target = &common.target;
     let first = copy_result.as_ref().ok().and_then(|names| names.as_ref()?.first().cloned());
     if let Some(bucket) = first.filter(|_| !common.dry_run) {
-        copy_result = objects::probe_target(primary, target, &bucket).await.and(copy_result);
+        copy_result = objects::probe_target_with_retries(primary, target, &bucket).await.and(copy_result);
     }
     let summary = match copy_result {
         Ok(Some(names)) if names.is_empty() => {
@@ -183,7 +184,7 @@ fn why_target_may_be_newer(
 fn why_bucket_may_be_newer(from: &SiteState, to: &SiteState, target: &str, name: &str) -> Option<String> {
     if from.replicates_to(name, target) {
         None
-    } else if !from.rules_to_target(name, target).is_empty() {
+    } else if !from.rules_to_namesake_at_target(name, target).is_empty() {
         Some(format!("the rule of {name} is disabled"))
     } else if to.buckets.get(name).is_some_and(|bucket| !bucket.empty) {
         Some(format!("{name} already has objects there"))
@@ -211,7 +212,7 @@ pub(super) fn plan_standby(
         link.plan_replica_policy(plan, &to, names);
     }
     for name in names {
-        if from.rules_to_target(name, target).iter().any(|rule| rule.paused)
+        if from.rules_to_namesake_at_target(name, target).iter().any(|rule| rule.paused)
             && !from.is_primary_from_other_cluster(name, target)
         {
             plan.warnings.push(format!("the replication of {name} to {target} stays paused"));

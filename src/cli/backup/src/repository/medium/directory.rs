@@ -57,7 +57,7 @@ impl DirectoryMedium {
         run_blocking(move || {
             let Some(file) = none_if_not_found(File::open(&path))? else { return Ok(None) };
             let len = usize::try_from(file.metadata()?.len()).unwrap_or(limit).min(limit);
-            Ok(Some(read_or_empty(file.take(limit as u64), len, &path)?))
+            Ok(Some(read_or_empty_if_corrupt(file.take(limit as u64), len, &path)?))
         })
         .await
     }
@@ -127,7 +127,7 @@ impl std::fmt::Display for DirectoryMedium {
 
 /// Reads a file of about `len` bytes. A bad sector or a filesystem's checksum error makes it count as empty, so that it
 /// is reported and replaced like any damaged object, instead of stopping the command.
-fn read_or_empty(mut file: impl Read, len: usize, path: &Path) -> io::Result<Vec<u8>> {
+fn read_or_empty_if_corrupt(mut file: impl Read, len: usize, path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(len);
     match file.read_to_end(&mut bytes) {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG)) => {
@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn only_a_media_error_makes_a_file_count_as_damaged() {
-        let read = |errno| read_or_empty(b"start".as_slice().chain(FailingReader(errno)), 9, Path::new("file"));
+        let read =
+            |errno| read_or_empty_if_corrupt(b"start".as_slice().chain(FailingReader(errno)), 9, Path::new("file"));
         assert_eq!(read(Errno::IO).unwrap(), b"");
         assert!(read(Errno::STALE).is_err());
     }

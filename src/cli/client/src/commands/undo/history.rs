@@ -13,8 +13,8 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
 use super::period::UndoPeriod;
-use crate::commands::for_each_parallel;
 use crate::commands::recovery::undo_command_line;
+use crate::commands::run_parallel_reporting_errors;
 use crate::entry::split_folder_and_name;
 use crate::error::{NotFoundError, StoreErrorResponse};
 use crate::filter::PathGlob;
@@ -109,7 +109,7 @@ pub async fn was_unversioned(object: &RemoteObject, point: &str) -> Result<bool>
 }
 
 /// Returns the states of a key, if its previous state is an object that was written in a later second than `version_time`.
-pub async fn states_if_newer_than(
+pub async fn fetch_states_if_previous_newer(
     object: &RemoteObject,
     version_time: Option<SystemTime>,
 ) -> Result<Option<KeyStates>> {
@@ -191,7 +191,8 @@ async fn undelete_keys_in_period(
         }
         Ok(())
     };
-    for_each_parallel(session, keys.boxed_local(), &|deleted_key| undelete(deleted_key).boxed_local()).await?;
+    run_parallel_reporting_errors(session, keys.boxed_local(), &|deleted_key| undelete(deleted_key).boxed_local())
+        .await?;
     if period.is_bounded() && undated_count.get() > 0 {
         session.out.warn(&format!(
             "skipped {} removed at an unknown time, outside the history window; to restore those from snapshots, \

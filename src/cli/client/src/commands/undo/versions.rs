@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::history;
 use super::period::UndoPeriod;
-use crate::commands::for_each_parallel;
 use crate::commands::remove::{MAX_DELETE_BATCH, RemovalGuard, remove_and_report_entries};
+use crate::commands::run_parallel_reporting_errors;
 use crate::entry::{ListedEntry, ListedEntryKind};
 use crate::error::NotFoundError;
 use crate::listing::{EntrySelection, EntryStream, SelectionQuery, SelectionShape, select_entries};
@@ -80,7 +80,7 @@ impl VersionedUndo<'_> {
         let folder = path.with_key(folder.path());
         let Some(top) = entries.try_next().await? else { return Ok(shape) };
         if shape != SelectionShape::SingleObject || recursive {
-            Box::pin(self.undelete_all(&folder, VersionStack::new(&top), entries)).await?;
+            Box::pin(self.undelete_all_in_period(&folder, VersionStack::new(&top), entries)).await?;
         } else if top.kind == ListedEntryKind::Object {
             self.period.ensure_contains(path, Some(top.modified))?;
             Box::pin(self.restore_previous_version(&folder, path, top, entries)).await?;
@@ -96,7 +96,7 @@ impl VersionedUndo<'_> {
 
     /// A key is changed only once the listing has passed it, because a store may need the version that a listing
     /// resumes from.
-    async fn undelete_all(
+    async fn undelete_all_in_period(
         &self,
         folder: &RemoteObject,
         mut stack: VersionStack,
@@ -131,7 +131,7 @@ impl VersionedUndo<'_> {
             }
             anyhow::Ok(())
         };
-        for_each_parallel(self.session, stream::iter(others).map(Ok).boxed_local(), &|stack| {
+        run_parallel_reporting_errors(self.session, stream::iter(others).map(Ok).boxed_local(), &|stack| {
             undelete(stack).boxed_local()
         })
         .await
@@ -141,7 +141,7 @@ impl VersionedUndo<'_> {
     async fn undelete(&self, folder: &RemoteObject, stack: VersionStack, is_key_explicit: bool) -> Result<()> {
         let target = RemoteObject { version: None, ..stack.top.to_object_in(folder) };
         if stack.may_lack_version()
-            && let Some(states) = self.newer_state_in_history(&target, stack.written_at).await?
+            && let Some(states) = self.fetch_newer_state_from_history(&target, stack.written_at).await?
             && states.current.is_none()
         {
             let is_in_period =
@@ -198,7 +198,7 @@ impl VersionedUndo<'_> {
             older_entries.try_filter(|entry| future::ready(entry.kind == ListedEntryKind::Object)).try_next().await?;
         if (previous.is_none() || current.is_null_version())
             && let Some(states) =
-                self.newer_state_in_history(target, previous.as_ref().map(|entry| entry.modified)).await?
+                self.fetch_newer_state_from_history(target, previous.as_ref().map(|entry| entry.modified)).await?
         {
             return Box::pin(history::restore_previous_state(session, target, states, self.period)).await;
         }
@@ -217,12 +217,16 @@ impl VersionedUndo<'_> {
         Ok(())
     }
 
-    async fn newer_state_in_history(
+    async fn fetch_newer_state_from_history(
         &self,
         target: &RemoteObject,
         version_time: Option<SystemTime>,
     ) -> Result<Option<KeyStates>> {
-        if self.has_history { Box::pin(history::states_if_newer_than(target, version_time)).await } else { Ok(None) }
+        if self.has_history {
+            Box::pin(history::fetch_states_if_previous_newer(target, version_time)).await
+        } else {
+            Ok(None)
+        }
     }
 
     fn print_change(&self, action: &str, target: &RemoteObject, id: &str) {

@@ -169,7 +169,7 @@ impl<'a> TwoSiteModel<'a> {
                     key,
                     version,
                     LockChange::Retention(
-                        requested.stricter_retention_for_copy(current_lock.retention).or(current_lock.retention),
+                        requested.strictest_if_copy_is_weaker(current_lock.retention).or(current_lock.retention),
                     ),
                 );
             }

@@ -27,7 +27,7 @@ pub(super) struct TestSite {
 }
 
 pub(super) fn version_lock(record: &VersionRecord) -> VersionLock {
-    VersionLock::decode(record.attributes.label(VersionLabel::Lock))
+    VersionLock::decode_or_lock_forever(record.attributes.label(VersionLabel::Lock))
 }
 
 /// Returns the number that a version was written with; zero for a delete marker.
@@ -182,7 +182,7 @@ impl TestSite {
         }
         let required = source_lineage.shared_retention(version_lock(record).retention);
         if let Some(stronger) =
-            required.and_then(|required| required.stricter_retention_for_copy(version_lock(&copy).retention))
+            required.and_then(|required| required.strictest_if_copy_is_weaker(version_lock(&copy).retention))
         {
             self.set_lock(key, copy.version, LockChange::Retention(Some(stronger)));
         }
