@@ -95,6 +95,9 @@ pub mod data {
 }
 
 pub mod gate {
+    #[deprecated(note = "renamed to `authorize_and_dispatch`")]
+    pub use crate::gate::authorize_and_dispatch as answer;
+
     #[allow(deprecated)]
     pub use cairn_gateway_core::deprecated::{
         admit_listener_to_object, admit_to_federation, admit_to_identities, admit_to_role, admit_to_target, explain,

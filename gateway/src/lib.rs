@@ -84,7 +84,7 @@ pub mod gate {
         ACCOUNT_ID, CachedRole, Caller, CallerIdentity, CallerSession, IdentityPolicies, NO_OWN_BUCKETS_KEY_PREFIX,
         PLACEHOLDER_KEY_PREFIX, PolicyLibrary,
     };
-    pub use cairn_gateway_ops::dispatch::authorize_and_dispatch as answer;
+    pub use cairn_gateway_ops::dispatch::authorize_and_dispatch;
     pub use cairn_gateway_protocol::public_access::PublicAccessBlock;
 
     pub use crate::deprecated::gate::*;

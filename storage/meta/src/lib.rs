@@ -11,7 +11,6 @@ mod check;
 mod churn_test;
 mod deprecated;
 mod due;
-mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -31,7 +30,6 @@ mod replication;
 mod shareable;
 mod snapshot;
 mod store;
-mod stored;
 pub mod synthetic;
 #[cfg(test)]
 mod testing;
@@ -39,7 +37,7 @@ mod usage;
 mod versions;
 mod view;
 
-use cairn_storage_schema as schema;
+use cairn_storage_schema::{self as schema, error, stored};
 
 pub use error::MetaError;
 pub use schema::column_families;

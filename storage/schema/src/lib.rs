@@ -1,4 +1,4 @@
-//! The RocksDB layout of metadata: column families and key encoding. `cairn-storage-meta` encodes the values.
+//! The RocksDB layout of metadata: column families and key encoding. [`stored`] encodes the values.
 //!
 //! Every key begins with the Raft group's id and a generation, four big-endian bytes each. Generation 0 holds only the
 //! pointer to the active generation; an installed snapshot becomes a new generation. An object key needs no escaping as
@@ -8,10 +8,12 @@
 mod annotations;
 pub mod backup;
 mod components;
+pub mod error;
 mod events;
 pub mod history;
 mod identities;
 pub mod replication;
+pub mod stored;
 mod tables;
 mod undelete;
 mod usage;

@@ -27,26 +27,16 @@
 
 use cairn_storage_base::types::{EARLIEST_SET_CLOCK_MS, UnixMillis};
 
-use super::{CommandApplier, GroupState};
+use super::CommandApplier;
+pub(super) use crate::stored::MAX_CLOCK_SKEW_MS;
 
 /// The maximum that one timestamp advances the group's time, in milliseconds.
 pub(super) const MAX_TIME_STEP_MS: u64 = 60 * 60 * 1000;
-/// The maximum clock skew in a cluster, in milliseconds. Nodes reject each other beyond five minutes.
-pub(super) const MAX_CLOCK_SKEW_MS: u64 = 6 * 60 * 1000;
 /// The maximum that one timestamp counts toward the expiry of the command results stored for retries, in milliseconds.
 const MAX_EXPIRY_STEP_MS: u64 = 60 * 1000;
 /// The maximum milliseconds that the steady time (used for retention and lifecycle expiration) moves per elapsed
 /// millisecond.
 const STEADY_CATCH_UP_FACTOR: u64 = 2;
-
-impl GroupState {
-    /// Returns how long disks must keep a chunk marked as garbage before deleting it, in milliseconds. This is infinite
-    /// while the group's time lags behind the leader's timestamps, because a long-delayed commit would then not be
-    /// rejected as too old, so its chunks must stay.
-    pub(crate) fn chunk_grace_ms(&self) -> u64 {
-        if self.stamped_ms.saturating_sub(self.time_ms) > MAX_CLOCK_SKEW_MS { u64::MAX } else { self.grace_ms }
-    }
-}
 
 impl CommandApplier<'_> {
     /// Updates the group's time from a log entry's timestamp.

@@ -31,24 +31,24 @@ pub enum MetaError {
 
 impl MetaError {
     /// Whether a memory-only read failed because it needs disk I/O.
-    pub(crate) fn needs_disk_read(&self) -> bool {
+    pub fn needs_disk_read(&self) -> bool {
         matches!(self, Self::Database(error) if error.kind() == rocksdb::ErrorKind::Incomplete)
     }
 
     /// Whether a block or blob failed its checksum, or its file is gone.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         let Self::Database(error) = self else { return false };
         let kind = DatabaseErrorKind::from_status(error);
         kind.is_damage() || matches!(kind, DatabaseErrorKind::UnopenedFile | DatabaseErrorKind::MissingPath)
     }
 
-    /// Returns the error that ends a cancelled read. It never leaves this crate.
-    pub(crate) fn cancelled() -> Self {
+    /// Returns the error that ends a cancelled read. It never leaves the state machine.
+    pub fn cancelled() -> Self {
         std::io::Error::from(std::io::ErrorKind::Interrupted).into()
     }
 
     /// Returns the error for a `record_kind` at `key` that cannot be decoded.
-    pub(crate) fn corrupt(record_kind: &'static str, key: &[u8]) -> Self {
+    pub fn corrupt(record_kind: &'static str, key: &[u8]) -> Self {
         Self::Corrupt { what: record_kind, key: hex::encode(key) }
     }
 }

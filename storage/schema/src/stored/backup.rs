@@ -6,19 +6,19 @@ use cairn_storage_base::types::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::{GroupState, StoredValue, decode, decode_exact, stored};
+use crate::SCHEMA_VERSION;
 use crate::error::MetaError;
-use crate::schema::SCHEMA_VERSION;
 
 /// The first bytes of a frame: a letter that sets it apart from a Raft snapshot's, and the format version.
 const FRAME_MAGIC: [u8; 2] = [b'B', 1];
 
 /// One database record: its column family, its key without the group and generation prefix, and its value.
-pub(crate) type BackupRecord = (u8, Bytes, Bytes);
+pub type BackupRecord = (u8, Bytes, Bytes);
 
 /// One frame of a group's export. Each holds the hash of the one before, so a reader needs only a [`FrameChain`] to detect a
 /// missing, changed or foreign frame.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct BackupFrame {
+pub struct BackupFrame {
     pub schema: u32,
     pub group: GroupId,
     /// The position of the stream before this frame.
@@ -27,50 +27,50 @@ pub(crate) struct BackupFrame {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum FrameContent {
+pub enum FrameContent {
     Records(Vec<BackupRecord>),
     End(ExportEnd),
 }
 
 /// The content of an export's last frame.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ExportEnd {
+pub struct ExportEnd {
     /// The stored form of the group's [`GroupState`], whose statistics describe the export.
     pub state: Bytes,
     pub version_base: u64,
 }
 
 impl ExportEnd {
-    pub(crate) fn decode_state(&self) -> Result<GroupState, MetaError> {
+    pub fn decode_state(&self) -> Result<GroupState, MetaError> {
         decode(&self.state, &[])
     }
 }
 
 /// A position in a stream of frames: their number, and the BLAKE3 hash of the last.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FrameChain {
+pub struct FrameChain {
     pub frames: u64,
     pub digest: [u8; 32],
 }
 
 impl FrameChain {
-    pub(crate) fn advance_past_frame(&mut self, frame: &[u8]) {
+    pub fn advance_past_frame(&mut self, frame: &[u8]) {
         *self = Self { frames: self.frames.saturating_add(1), digest: *blake3::hash(frame).as_bytes() };
     }
 }
 
 impl BackupFrame {
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, MetaError> {
+    pub fn encode(&self) -> Result<Vec<u8>, MetaError> {
         postcard::to_extend(self, FRAME_MAGIC.to_vec()).map_err(|_| MetaError::BadSnapshot("failed to encode a frame"))
     }
 
     /// Returns the encoded `content` of an encoded frame.
-    pub(crate) fn encoded_content(bytes: &[u8]) -> Option<&[u8]> {
+    pub fn encoded_content(bytes: &[u8]) -> Option<&[u8]> {
         Some(postcard::take_from_bytes::<(u32, GroupId, FrameChain)>(bytes.strip_prefix(&FRAME_MAGIC)?).ok()?.1)
     }
 
     /// The inverse of [`BackupFrame::encode`]. Rejects a frame whose records this release cannot read.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
         let rest = bytes.strip_prefix(&FRAME_MAGIC).ok_or(MetaError::BadSnapshot("a frame has an unknown version"))?;
         let frame: Self = decode_exact(rest).ok_or(MetaError::BadSnapshot("failed to decode a frame"))?;
         if frame.schema > SCHEMA_VERSION {
@@ -82,15 +82,15 @@ impl BackupFrame {
 
 /// The backups that forbid the collection of manifests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BackupHolds(pub Vec<BackupHold>);
+pub struct BackupHolds(pub Vec<BackupHold>);
 
 /// The repositories of the cluster's backups, least recently used first.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct StoredDestinations(pub Vec<BackupDestinationRecord>);
+pub struct StoredDestinations(pub Vec<BackupDestinationRecord>);
 
 /// The progress of loading a backup into the group. It stays after the load, so that there is no second one.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct LoadProgress {
+pub struct LoadProgress {
     pub chain: FrameChain,
     pub end: Option<ExportEnd>,
     pub is_finished: bool,
@@ -98,11 +98,11 @@ pub(crate) struct LoadProgress {
 
 /// The number added to a log index to give the index in a version id. Absent unless the group was restored.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct VersionBase(pub u64);
+pub struct VersionBase(pub u64);
 
 /// What every command must know of the group's restore. It is kept in memory, to save lookups.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct GroupRestoreState {
+pub struct GroupRestoreState {
     pub is_loading: bool,
     pub tracks_awaited_chunks: bool,
     pub version_base: u64,
@@ -118,7 +118,7 @@ stored! {
 }
 
 /// A value of any type in its stored form, which includes its own version byte.
-pub(crate) struct VerbatimValue(pub Bytes);
+pub struct VerbatimValue(pub Bytes);
 
 impl StoredValue for VerbatimValue {
     const TYPE_NAME: &'static str = "loaded record";

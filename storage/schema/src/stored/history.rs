@@ -5,7 +5,7 @@ use cairn_storage_base::types::{BucketId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use super::{StoredValue, decode, stored};
-use crate::schema::history::HistoryMark;
+use crate::history::HistoryMark;
 
 stored! {
     BucketHistory, "bucket history";
@@ -21,7 +21,7 @@ stored! {
 
 /// The history state of one bucket. Absent for a bucket without history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BucketHistory {
+pub struct BucketHistory {
     /// The bucket's own window; `None` if it follows the default.
     pub window_ms: Option<u64>,
     /// No earlier Unix second can be read: the window was off, or its rows were collected.
@@ -54,7 +54,7 @@ pub(crate) struct BucketHistory {
 
 /// A group's copy of the cluster's default history window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DefaultWindow {
+pub struct DefaultWindow {
     pub window_ms: u64,
     /// The first whole Unix second after it was last turned on.
     pub since_s: u64,
@@ -63,38 +63,38 @@ pub(crate) struct DefaultWindow {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredSnapshot {
+pub struct StoredSnapshot {
     pub mark: HistoryMark,
     pub snapshot: BucketSnapshot,
 }
 
 /// A bucket's schedules, sorted by name, each with the time at which it last took a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredSchedules(pub Vec<(SnapshotSchedule, Option<UnixMillis>)>);
+pub struct StoredSchedules(pub Vec<(SnapshotSchedule, Option<UnixMillis>)>);
 
 /// The distinct `VersionLabel::Tags` that a key's objects had when they were deleted or replaced, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LastTags(pub Vec<Option<bytes::Bytes>>);
+pub struct LastTags(pub Vec<Option<bytes::Bytes>>);
 
 /// The number of holders of a shared inline body or annotation set, or the number of those that a group has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HolderCount(pub u64);
+pub struct HolderCount(pub u64);
 
 /// Ranges of object keys that end with an anchor, shortest first. For each pair, no key after the string, up to and
 /// including the anchor, existed at the mark or before it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HistoryGap(pub Vec<(String, HistoryMark)>);
+pub struct HistoryGap(pub Vec<(String, HistoryMark)>);
 
 /// The writes and deletes in one second of a history window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ActivityCounts {
+pub struct ActivityCounts {
     pub writes: u64,
     pub deletes: u64,
 }
 
 /// An unfinished pass of garbage collection over the buckets that have history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HistorySweepPass {
+pub struct HistorySweepPass {
     pub next: BucketId,
     /// Whether a bucket that was already visited has work left.
     pub is_behind: bool,
@@ -103,7 +103,7 @@ pub(crate) struct HistorySweepPass {
 /// The state that an object key had at a mark: its current version, decoded as `T`, or `None` if it had none. The
 /// version is stored as in `MetaCf::Current`, with its own format version.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct HistoryRow<T>(pub Option<T>);
+pub struct HistoryRow<T>(pub Option<T>);
 
 impl<T: StoredValue> StoredValue for HistoryRow<T> {
     const TYPE_NAME: &'static str = "history row";
@@ -124,7 +124,7 @@ impl<T: StoredValue> StoredValue for HistoryRow<T> {
 
 /// A [`HistoryRow`] whose version is not decoded. Empty if the key had no current version.
 #[derive(Debug, Default)]
-pub(crate) struct EncodedHistoryRow(pub Vec<u8>);
+pub struct EncodedHistoryRow(pub Vec<u8>);
 
 impl StoredValue for EncodedHistoryRow {
     const TYPE_NAME: &'static str = "history row";
@@ -141,7 +141,7 @@ impl StoredValue for EncodedHistoryRow {
 
 impl BucketHistory {
     /// Makes garbage collection examine the rows from `mark` on.
-    pub(crate) fn schedule_sweep_from(&mut self, mark: HistoryMark) {
+    pub fn schedule_sweep_from(&mut self, mark: HistoryMark) {
         if self.sweep.as_ref().is_none_or(|(from, _)| mark <= *from) {
             self.sweep = Some((mark, String::new()));
         }

@@ -12,7 +12,7 @@ use super::{StoredValue, decode_exact};
 
 /// The fields of a version that listings and writes need. Attributes are encoded last, so decoding can skip them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VersionHead {
+pub struct VersionHead {
     pub version: VersionId,
     pub modified_ms: UnixMillis,
     pub size: u64,
@@ -31,12 +31,12 @@ type VersionHeadV2 = (VersionId, UnixMillis, u64, ETag, Option<Checksum>, UserId
 
 impl VersionHead {
     /// Combines this head with `attributes` into a full record.
-    pub(crate) fn into_record(self, attributes: ObjectAttributes) -> VersionRecord {
+    pub fn into_record(self, attributes: ObjectAttributes) -> VersionRecord {
         let Self { version, modified_ms, size, etag, checksum, owner, body, null, .. } = self;
         VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null }
     }
 
-    pub(crate) fn is_delete_marker(&self) -> bool {
+    pub fn is_delete_marker(&self) -> bool {
         self.body == StoredBody::DeleteMarker
     }
 }
@@ -90,7 +90,7 @@ impl StoredValue for VersionRecord {
 }
 
 /// A version reduced for listings: no attributes except the storage class label, and no checksum value.
-pub(crate) struct TrimmedVersion(pub VersionRecord);
+pub struct TrimmedVersion(pub VersionRecord);
 
 /// Finds a label, without copying, in encoded attributes: seven optional strings, user metadata, then the labels.
 fn find_encoded_label(attributes: &[u8], target_label: VersionLabel) -> Option<&[u8]> {

@@ -13,7 +13,7 @@ stored! {
 
 /// Marks a deleted bucket that is not purged yet. `DeletedBucket` documents the fields that it shares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RetainedBucket {
+pub struct RetainedBucket {
     pub deleted_ms: UnixMillis,
     pub expires_ms: UnixMillis,
     pub emptied_ms: Option<UnixMillis>,
@@ -26,7 +26,7 @@ pub(crate) struct RetainedBucket {
 
 /// A bucket's latest run of deletes; see `apply/history/delete_run.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DeleteRun {
+pub struct DeleteRun {
     pub first_ms: UnixMillis,
     pub last_ms: UnixMillis,
     pub deletes: u64,

@@ -1,4 +1,4 @@
-//! The encoding of stored values: one version byte, then postcard. `schema` encodes the keys.
+//! The encoding of stored values: one version byte, then postcard. The crate root encodes the keys.
 //!
 //! A `record` struct that is stored in the form in which it is sent between nodes must not change either: a test pins
 //! the bytes of each. To change one, keep the old struct here under the format version it was written with.
@@ -6,15 +6,15 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub(crate) mod backup;
+pub mod backup;
 mod fields;
-pub(crate) mod garbage;
+pub mod garbage;
 mod group;
 mod group_state;
-pub(crate) mod history;
-pub(crate) mod pending;
-pub(crate) mod replication;
-pub(crate) mod undelete;
+pub mod history;
+pub mod pending;
+pub mod replication;
+pub mod undelete;
 mod version;
 
 use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
@@ -29,13 +29,13 @@ use cairn_storage_base::types::{
     ClusterLevel, ClusterMap, ClusterMapV1, DiskId, ManifestId, SpacePressure, UnixMillis, UploadId, UserId, VersionId,
 };
 
-pub(crate) use self::group_state::GroupState;
-pub(crate) use self::version::{TrimmedVersion, VersionHead};
+pub use self::group_state::{GroupState, MAX_CLOCK_SKEW_MS};
+pub use self::version::{TrimmedVersion, VersionHead};
+use crate::PagePosition;
 use crate::error::MetaError;
-use crate::schema::PagePosition;
 
 /// A value that has an encoded form.
-pub(crate) trait StoredValue: Sized {
+pub trait StoredValue: Sized {
     /// The type's name in corruption errors.
     const TYPE_NAME: &'static str;
     /// The format version that this release writes.
@@ -54,12 +54,12 @@ pub(crate) trait StoredValue: Sized {
 }
 
 /// Encodes a value for the database: its format version, then its bytes.
-pub(crate) fn encode<T: StoredValue>(value: &T) -> Result<Vec<u8>, MetaError> {
+pub fn encode<T: StoredValue>(value: &T) -> Result<Vec<u8>, MetaError> {
     encode_into(value, Vec::with_capacity(128))
 }
 
 /// Encodes a value for the database, as [`encode`] does, reusing the allocation of `out` and discarding its contents.
-pub(crate) fn encode_into<T: StoredValue>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
+pub fn encode_into<T: StoredValue>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
     out.clear();
     out.push(value.format_version());
     // Fails only for types that postcard cannot encode, and no stored type is one of them.
@@ -67,14 +67,14 @@ pub(crate) fn encode_into<T: StoredValue>(value: &T, mut out: Vec<u8>) -> Result
 }
 
 /// The inverse of [`encode`]; `key` is for the error only.
-pub(crate) fn decode<T: StoredValue>(bytes: &[u8], key: &[u8]) -> Result<T, MetaError> {
+pub fn decode<T: StoredValue>(bytes: &[u8], key: &[u8]) -> Result<T, MetaError> {
     bytes
         .split_first()
         .and_then(|(version, rest)| T::read(*version, rest))
         .ok_or_else(|| MetaError::corrupt(T::TYPE_NAME, key))
 }
 
-pub(crate) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(value)
 }
@@ -154,18 +154,18 @@ impl StoredValue for ClusterMap {
 
 /// Names a Raft group's active generation of keys, and the schema version of its keys and values.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct GenerationPointer {
+pub struct GenerationPointer {
     pub schema: u32,
     pub generation: u32,
 }
 
 /// The marker with which the caller of an apply or install records its log position. Opaque to this crate.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AppliedMarker(pub bytes::Bytes);
+pub struct AppliedMarker(pub bytes::Bytes);
 
 /// A bucket or its permanent tombstone. Ids are never reused, and a delayed create must not revive the bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StoredBucket {
+pub enum StoredBucket {
     Present {
         record: BucketRecord,
         /// The settings epoch: the number of changes to the bucket's settings.
@@ -220,25 +220,25 @@ impl StoredValue for StoredBucket {
 
 /// The empty value of a key whose presence is the only information.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PresenceFlag;
+pub struct PresenceFlag;
 
 /// A value that refers to another database key of the same generation, without the group and generation prefix.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct KeySuffix(pub bytes::Bytes);
+pub struct KeySuffix(pub bytes::Bytes);
 
 /// When an upload was initiated.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UploadHandle {
+pub struct UploadHandle {
     pub initiated_ms: UnixMillis,
 }
 
 /// How many uploads of a bucket, or of a user, are open.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UploadCount(pub u64);
+pub struct UploadCount(pub u64);
 
 /// A reference count in a bucket's quota ledger; see `apply/ledger.rs`.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct LedgerEntry {
+pub struct LedgerEntry {
     pub holders: u64,
     /// The only manifest that begins with this part, if its other parts have no entries.
     pub whole: Option<ManifestId>,
@@ -246,7 +246,7 @@ pub(crate) struct LedgerEntry {
 
 /// The header of a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ManifestHeader {
+pub struct ManifestHeader {
     /// The reference count from versions, parts and other manifests. At zero the manifest is in the garbage queue.
     pub holders: u64,
     /// The size of the body that the manifest describes, in bytes.
@@ -259,7 +259,7 @@ pub(crate) struct ManifestHeader {
 
 impl ManifestHeader {
     /// Returns the header of a manifest with one holder.
-    pub(crate) fn new(size: u64, kind: ManifestKind) -> Self {
+    pub fn new(size: u64, kind: ManifestKind) -> Self {
         Self { holders: 1, size, kind, digests: None }
     }
 }
@@ -288,7 +288,7 @@ impl StoredValue for ManifestHeader {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ManifestKind {
+pub enum ManifestKind {
     /// The manifest lists chunks, in [`ChunkPage`]s.
     Chunks,
     /// The manifest lists parts, in [`PartPage`]s. `index` has the number of the first part of each page.
@@ -296,14 +296,14 @@ pub(crate) enum ManifestKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ChunkPage(pub Vec<ChunkEntry>);
+pub struct ChunkPage(pub Vec<ChunkEntry>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartPage(pub Vec<PartEntry>);
+pub struct PartPage(pub Vec<PartEntry>);
 
 /// One part in a parts manifest, which holds a reference to the part's own manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartEntry {
+pub struct PartEntry {
     pub number: u16,
     pub size: u64,
     pub body: StoredBody,
@@ -312,18 +312,18 @@ pub(crate) struct PartEntry {
 
 /// The stored result of an operation, returned again on a retry.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredResult(pub Result<CommandOutcome, Rejection>);
+pub struct StoredResult(pub Result<CommandOutcome, Rejection>);
 
 /// A chunk in the repair queue.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredRepair {
+pub struct StoredRepair {
     pub queued_ms: UnixMillis,
     pub known: Vec<DiskId>,
 }
 
 /// An inline body, stored as raw bytes.
 #[derive(Debug)]
-pub(crate) struct InlineBody(pub bytes::Bytes);
+pub struct InlineBody(pub bytes::Bytes);
 
 impl StoredValue for InlineBody {
     const TYPE_NAME: &'static str = "inline body";
@@ -340,7 +340,7 @@ impl StoredValue for InlineBody {
 
 /// The value of a bucket setting, stored as raw bytes.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct StoredSetting(pub bytes::Bytes);
+pub struct StoredSetting(pub bytes::Bytes);
 
 impl StoredValue for StoredSetting {
     const TYPE_NAME: &'static str = "setting";
@@ -357,18 +357,18 @@ impl StoredValue for StoredSetting {
 
 /// Identifies the current state of the user table among all its earlier states; see `apply/root.rs`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct UserEpoch(pub u64);
+pub struct UserEpoch(pub u64);
 
 /// Records that a policy is attached to a user, IAM group or role.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PolicyAttachment {
+pub struct PolicyAttachment {
     /// The policy is built into the gateway, and not stored.
     pub builtin: bool,
 }
 
 /// Running totals of IAM data, used to enforce its limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IdentityTotals {
+pub struct IdentityTotals {
     /// The size of all rights, access keys, IAM groups, roles and policies: their values, plus their database keys
     /// without the prefix.
     pub bytes: u64,

@@ -8,7 +8,7 @@ use super::stored;
 
 /// The group's time when a download last held a manifest. Collection removes the record.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadHold(pub UnixMillis);
+pub struct ReadHold(pub UnixMillis);
 
 stored! {
     GarbageRounds, "rounds of garbage collection";

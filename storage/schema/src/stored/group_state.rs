@@ -6,10 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{StoredValue, decode_exact};
 
+/// The maximum clock skew in a cluster, in milliseconds. Nodes reject each other beyond five minutes.
+pub const MAX_CLOCK_SKEW_MS: u64 = 6 * 60 * 1000;
+
 /// A Raft group's singleton state: clocks, garbage collection cursors and statistics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupState {
-    /// The group's time, which decides what has expired; see `apply/time.rs`.
+pub struct GroupState {
+    /// The group's time, which decides what has expired; see `apply/time.rs` in `cairn-storage-meta`.
     pub time_ms: UnixMillis,
     /// The maximum of `time_ms` since the last clock reset.
     pub max_time_ms: UnixMillis,
@@ -24,7 +27,7 @@ pub(crate) struct GroupState {
     pub results_purged_ms: UnixMillis,
     /// The greatest leader timestamp since a leader's clock last jumped back by more than the allowed skew.
     pub stamped_ms: UnixMillis,
-    /// How much of the current minute without a clock jump has passed; see `apply/time.rs`.
+    /// How much of the current minute without a clock jump has passed; see `apply/time.rs` in `cairn-storage-meta`.
     pub jump_free_ms: u64,
     /// The latest issue time of any operation. `issued_ms` has its value before each of the last ten minutes without a
     /// clock jump, oldest first.
@@ -40,7 +43,7 @@ pub(crate) struct GroupState {
     /// When garbage with a future date was last re-dated, or when the time last jumped forward within the grace period
     /// after that. No manifests are collected until a full grace period later.
     pub redated_ms: UnixMillis,
-    /// A time that no wrong clock can move far; see `apply/time.rs`.
+    /// A time that no wrong clock can move far; see `apply/time.rs` in `cairn-storage-meta`.
     pub steady_ms: UnixMillis,
     /// For how much longer the group counts as newly created, and so accepts any clock, in milliseconds.
     pub new_period_left_ms: u64,
@@ -48,15 +51,22 @@ pub(crate) struct GroupState {
 
 impl GroupState {
     /// Returns the time used to evaluate retention periods and lifecycle expiration.
-    pub(crate) fn expiry_time_ms(&self) -> UnixMillis {
+    pub fn expiry_time_ms(&self) -> UnixMillis {
         self.steady_ms.min(self.time_ms)
     }
 
     /// Returns the effective grace period; a write whose chunks were last touched over half of it ago is rejected. A
     /// decrease applies immediately. An increase takes effect gradually, because disks may have deleted chunks touched
     /// earlier under the shorter period.
-    pub(crate) fn effective_grace_ms(&self) -> u64 {
+    pub fn effective_grace_ms(&self) -> u64 {
         self.grace_before_ms.max(self.grace_ms.min(self.time_ms.saturating_sub(self.grace_set_ms)))
+    }
+
+    /// Returns how long disks must keep a chunk marked as garbage before deleting it, in milliseconds. This is infinite
+    /// while the group's time lags behind the leader's timestamps, because a long-delayed commit would then not be
+    /// rejected as too old, so its chunks must stay.
+    pub fn chunk_grace_ms(&self) -> u64 {
+        if self.stamped_ms.saturating_sub(self.time_ms) > MAX_CLOCK_SKEW_MS { u64::MAX } else { self.grace_ms }
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::stored;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct StoredPendingWrite {
+pub struct StoredPendingWrite {
     pub hash: [u8; 32],
     /// The disks that had fsynced their pieces at the commit.
     pub known: Vec<DiskId>,
@@ -14,7 +14,7 @@ pub(crate) struct StoredPendingWrite {
 
 /// The numbers of pending writes in the last two generations. They save a scan over the tombstones of confirmed ones.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct PendingCounts {
+pub struct PendingCounts {
     pub generation: u64,
     pub current: u64,
     pub previous: u64,

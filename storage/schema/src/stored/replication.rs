@@ -6,8 +6,8 @@ use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::stored;
-use crate::schema::replication::{QueueEntryAge, ReplicationQueueId};
-use crate::schema::{DbKey, KeyBuilder, KeyRange};
+use crate::replication::{QueueEntryAge, ReplicationQueueId};
+use crate::{DbKey, KeyBuilder, KeyRange};
 
 stored! {
     BucketReplication, "replicated bucket";
@@ -19,7 +19,7 @@ stored! {
 
 /// The replication state of a bucket. It exists while the bucket has rules, or entries of removed destinations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BucketReplication {
+pub struct BucketReplication {
     /// One queue for each destination of the rules.
     pub queues: Vec<DestinationQueue>,
     /// The queues of removed destinations, until their entries are gone.
@@ -31,7 +31,7 @@ pub(crate) struct BucketReplication {
 
 /// The counters and bounds of one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DestinationQueue {
+pub struct DestinationQueue {
     pub id: ReplicationQueueId,
     pub destination: ReplicationDestination,
     pub entries: u64,
@@ -52,7 +52,7 @@ pub(crate) struct DestinationQueue {
 }
 
 impl DestinationQueue {
-    pub(crate) fn new(id: ReplicationQueueId, destination: ReplicationDestination) -> Self {
+    pub fn new(id: ReplicationQueueId, destination: ReplicationDestination) -> Self {
         Self {
             id,
             destination,
@@ -69,12 +69,12 @@ impl DestinationQueue {
     }
 
     /// Returns the database key of a version's entry.
-    pub(crate) fn entry_key(&self, keys: &KeyBuilder, key: &str, version: VersionId) -> DbKey {
+    pub fn entry_key(&self, keys: &KeyBuilder, key: &str, version: VersionId) -> DbKey {
         keys.queue_entry_key(self.id, self.generation, key, version)
     }
 
     /// Returns the key range from the first entry on; `None` if the queue is empty.
-    pub(crate) fn entries_range(&self, keys: &KeyBuilder) -> Option<KeyRange> {
+    pub fn entries_range(&self, keys: &KeyBuilder) -> Option<KeyRange> {
         let (key, version) = self.first.as_ref()?;
         Some(keys.queue_entries(self.id, self.generation).starting_at(self.entry_key(keys, key, *version).bytes))
     }
@@ -82,13 +82,13 @@ impl DestinationQueue {
 
 /// The scan has examined all keys before `key`, and the versions of `key` from `examined` on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicationScanCursor {
+pub struct ReplicationScanCursor {
     pub key: String,
     pub examined: Option<VersionId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueuedEntry {
+pub struct QueuedEntry {
     pub change: ReplicationChange,
     pub age: QueueEntryAge,
     /// The bytes to send.
@@ -103,18 +103,18 @@ pub(crate) struct QueuedEntry {
 /// Records that a destination has received a version or a delete marker, and its id there. It is removed with the
 /// version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SentVersion(pub Option<String>);
+pub struct SentVersion(pub Option<String>);
 
 /// Why a destination lacks a change that is not queued. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum OmissionReason {
+pub enum OmissionReason {
     Skipped,
     Refused,
 }
 
 /// The stored part of a queue's `Audit`, which describes the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueueAudit {
+pub struct QueueAudit {
     pub skipped: u64,
     pub refused: u64,
     pub skips: u64,
@@ -127,7 +127,7 @@ pub(crate) struct QueueAudit {
 }
 
 impl QueueAudit {
-    pub(crate) fn counter_mut(&mut self, omission: OmissionReason) -> &mut u64 {
+    pub fn counter_mut(&mut self, omission: OmissionReason) -> &mut u64 {
         match omission {
             OmissionReason::Skipped => &mut self.skipped,
             OmissionReason::Refused => &mut self.refused,
@@ -140,7 +140,7 @@ mod tests {
     use cairn_storage_base::types::{BucketId, GroupId};
 
     use super::*;
-    use crate::schema::replication::{parse_queue_age, parse_queue_entry_key};
+    use crate::replication::{parse_queue_age, parse_queue_entry_key};
     use crate::stored::encode;
 
     const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
