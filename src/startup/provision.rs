@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use axum::body::{Body, Bytes};
 use cairn_cli_admin::declare::{
     ConvergeOutcome, DeclaredState, MAX_RESPONSE_LEN, RetryingClient, STARTUP_ADDRESS, StoreTransport,
-    apply_until_converged,
+    confirm_and_apply_or_preview,
 };
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::middleware::GatewayService;
@@ -67,7 +67,7 @@ impl Provisioning {
             &root.secret_key,
             &gateway.settings().region,
         )?;
-        let changes = apply_until_converged(&client, &self.0, |change| {
+        let changes = confirm_and_apply_or_preview(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });
         let ConvergeOutcome { changes, warnings } =

@@ -315,7 +315,7 @@ pub(super) fn build_copy_call(
     version: &str,
     head: &HeaderMap,
 ) -> Result<S3Call, S3Error> {
-    with_copy_source(with_source_storage_headers(put, head), source, version, head)
+    with_copy_source(with_source_class_kms_and_redirect(put, head), source, version, head)
 }
 
 /// Sets the source of a copy or part copy. The source must still have the ETag in `head`.
@@ -335,7 +335,7 @@ pub(super) fn with_copy_source(
 
 /// Copies the storage class, the KMS key and the website redirect from the source's headers `head` to `put`, because S3
 /// would otherwise reset them in a copy.
-pub(super) fn with_source_storage_headers(mut put: S3Call, head: &HeaderMap) -> S3Call {
+pub(super) fn with_source_class_kms_and_redirect(mut put: S3Call, head: &HeaderMap) -> S3Call {
     let is_kms = header_text(head, encryption::SSE_HEADER) == "aws:kms";
     for (name, value) in head {
         if ["x-amz-storage-class", "x-amz-website-redirect-location"].contains(&name.as_str())

@@ -13,7 +13,7 @@ use cairn_gateway_protocol::xml::XmlDocument;
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 
-use super::copy::{ObjectAddress, header_text, with_copy_source, with_source_storage_headers};
+use super::copy::{ObjectAddress, header_text, with_copy_source, with_source_class_kms_and_redirect};
 use super::metadata;
 use crate::ConsoleRequest;
 use crate::language::t;
@@ -64,7 +64,7 @@ impl MultipartCopy {
                 t("An object of this size cannot be copied with its annotations."),
             ));
         }
-        let mut create = with_source_storage_headers(
+        let mut create = with_source_class_kms_and_redirect(
             S3Call::new(Method::POST, destination.bucket, destination.key).with_query("uploads", ""),
             head,
         );

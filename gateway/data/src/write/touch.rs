@@ -123,7 +123,7 @@ impl ChunkSender {
     /// Touches an ongoing upload's chunks in the background. This is best effort, so the chunks' age that is reported
     /// at commit still counts from when they were written.
     pub(crate) fn spawn_touch<'a>(&self, chunks: impl Iterator<Item = &'a WrittenChunk>) -> JoinHandle<()> {
-        let writer: _ = self.clone();
+        let writer = self.clone();
         let chunks: Vec<TouchTarget> = chunks.map(WrittenChunk::to_touch_target).collect();
         tokio::spawn(async move { writer.touch_likely_pieces(&chunks).await })
     }

@@ -22,8 +22,8 @@ pub struct RpcContext {
 
 impl RpcContext {
     /// Encodes the context for a header.
-    pub(super) fn to_header_value(&self) -> String {
-        encode(self).map(hex::encode).unwrap_or_default()
+    pub(super) fn to_header_value(self) -> String {
+        encode(&self).map(hex::encode).unwrap_or_default()
     }
 
     pub(super) fn from_header_value(text: &str) -> Result<Self, WireMessageError> {

@@ -439,7 +439,7 @@ async fn directory_entry(client: &Client, name: &str) -> Option<cairn_storage_ap
 async fn interrupted_bucket_creations_and_deletions_are_completed() {
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
-    let client: _ = node.client();
+    let client = node.client();
     let maintenance: &dyn MaintenanceNode = &*node.context;
     let owner = root_user(&client).await;
     let reserve =

@@ -167,7 +167,7 @@ async fn examine_group(
     let skipped = suspect_chunks.len().saturating_sub(MAX_EXAMINED_CHUNKS) as u64
         + queued.saturating_sub(MAX_EXAMINED_CHUNKS as u64);
     let mut chunks: BTreeSet<_> = suspect_chunks.into_iter().take(MAX_EXAMINED_CHUNKS).collect();
-    let mut reported_damaged: _ = HashSet::new();
+    let mut reported_damaged = HashSet::new();
     if queued > 0 {
         let query = queries::Repairs { limit: MAX_EXAMINED_CHUNKS as u32 };
         let entries = client.read(group, query).await.ok()?;

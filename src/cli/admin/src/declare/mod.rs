@@ -1,6 +1,6 @@
 //! Declared state: `cairn apply` and `cairn export`, and the parts that a server uses for `--apply` and `--bucket`.
 //!
-//! `parse` validates a file, `current` reads the cluster's state, `plan` compares the two without I/O, and [`apply_until_converged`]
+//! `parse` validates a file, `current` reads the cluster's state, `plan` compares the two without I/O, and [`confirm_and_apply_or_preview`]
 //! sends the resulting requests.
 //!
 //! A declared file is checked as a whole before the first change, and applying it again writes nothing.
@@ -72,7 +72,7 @@ pub struct ExportArgs {
     endpoint: AdminEndpoint,
 }
 
-/// The result of [`apply_until_converged`].
+/// The result of [`confirm_and_apply_or_preview`].
 pub struct ConvergeOutcome {
     /// The number of changes made.
     pub changes: usize,
@@ -115,7 +115,7 @@ async fn run_apply_unboxed(arguments: ApplyArgs) -> Result<()> {
             let lines = destructive.map(|change| format!("{}: {}", change.setting, change.description)).collect();
             confirm_destructive_changes(lines, planned_changes.len()).await?;
         }
-        apply_until_converged(&client, &declared, &mut report).await?.warnings
+        confirm_and_apply_or_preview(&client, &declared, &mut report).await?.warnings
     };
     for warning in &warnings {
         print_warning(warning);
@@ -166,7 +166,7 @@ fn print_warning(message: &str) {
 ///
 /// # Errors
 /// The declaration conflicts with the cluster's state, a request fails, or the state keeps changing.
-pub async fn apply_until_converged(
+pub async fn confirm_and_apply_or_preview(
     client: &RetryingClient,
     declared: &DeclaredState,
     mut report: impl FnMut(&PlannedChange),

@@ -51,7 +51,7 @@ pub(super) struct SiteSyncOutcome {
 impl SiteSyncOutcome {
     /// Changes the sites until `plan` finds nothing to do in a fresh read of them. Without `to`, the plan gets an empty
     /// destination and must change only the source.
-    pub async fn apply_until_converged(
+    pub async fn confirm_and_apply_or_preview(
         &mut self,
         arguments: &SiteCommandArgs,
         from: &mut SiteConnection,

@@ -71,7 +71,7 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
                 &names,
             );
         };
-        outcome.apply_until_converged(&common, &mut standby, Some(&mut primary), build_plan).await?;
+        outcome.confirm_and_apply_or_preview(&common, &mut standby, Some(&mut primary), build_plan).await?;
     } else {
         names.retain(|name| role(name).is_some());
         let is_repeated = !names.is_empty() && names.iter().all(|name| primary.state.replicates_to(name, local_name));
@@ -121,7 +121,7 @@ pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, stand
             let link = ReplicationLink { sender: from, side: SiteSide::Source, target };
             names.iter().for_each(|name| link.plan_rule(plan, name, SiteRole::Standby, None));
         };
-        outcome.apply_until_converged(&common, &mut standby, Some(&mut primary), build_plan).await?;
+        outcome.confirm_and_apply_or_preview(&common, &mut standby, Some(&mut primary), build_plan).await?;
     }
     let verdict = match outcome.verified {
         true => "Verified: each site has every version that the other had when the command began.",

@@ -68,7 +68,7 @@ pub async fn run(arguments: FailoverArgs) -> Result<()> {
         let link = ReplicationLink { sender: local, side: SiteSide::Source, target };
         names.iter().for_each(|name| link.plan_takeover(plan, name, false));
     };
-    outcome.apply_until_converged(common, &mut standby, None, build_plan).await?;
+    outcome.confirm_and_apply_or_preview(common, &mut standby, None, build_plan).await?;
     let verdict = match outcome.verified {
         true => format!("Verified: this site has every version that {target} had when the command began."),
         false => {
@@ -132,7 +132,7 @@ async fn sync_from_primary(
             plan.left_out.push(format!("the identities and settings at {target}, which may be older than this site's"));
         }
     };
-    outcome.apply_until_converged(common, &mut primary, Some(standby), build_plan).await?;
+    outcome.confirm_and_apply_or_preview(common, &mut primary, Some(standby), build_plan).await?;
     if !common.dry_run && !replicated.is_empty() {
         shortfalls.extend(objects::resync_and_describe_shortfall(outcome, &primary, &local_name, &replicated).await?);
         check_shortfalls(&shortfalls)?;

@@ -40,7 +40,7 @@ pub(super) async fn apply_plan_skipping_failures(
             break;
         }
         let plan_rest = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
-        let Err(error) = outcome.apply_until_converged(common, from, Some(&mut *to), plan_rest).await else {
+        let Err(error) = outcome.confirm_and_apply_or_preview(common, from, Some(&mut *to), plan_rest).await else {
             return Ok(Some(names));
         };
         let item = record_failure_and_refresh(outcome, error, [&mut *from, &mut *to]).await?;
@@ -54,7 +54,7 @@ pub(super) async fn apply_plan_skipping_failures(
             identities::plan_revocations(plan, from, to);
             plan.changes.retain(|change| !failed.contains(&change.item));
         };
-        let Err(error) = outcome.apply_until_converged(common, from, Some(&mut *to), plan_rest).await else {
+        let Err(error) = outcome.confirm_and_apply_or_preview(common, from, Some(&mut *to), plan_rest).await else {
             return Ok(None);
         };
         failed.insert(record_failure_and_refresh(outcome, error, [&mut *from, &mut *to]).await?);

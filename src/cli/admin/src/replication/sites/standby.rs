@@ -118,7 +118,7 @@ pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) 
             .await
     } else {
         let plan_all = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
-        outcome.apply_until_converged(&common, &mut primary, Some(&mut standby), plan_all).await?;
+        outcome.confirm_and_apply_or_preview(&common, &mut primary, Some(&mut standby), plan_all).await?;
         Ok(Some(names))
     };
     probe_and_print_outcome(outcome, &common, &primary, copy_result).await

@@ -122,7 +122,7 @@ impl<'a> TwoSiteModel<'a> {
                 let [from, to] = self.sites_mut(site_index);
                 from.bucket.scan_step(3);
                 let name = from.name.clone();
-                let sent = from.send_entries(to, 1 + choice as u32 % 5, choice % 4 > 0);
+                let sent = from.send_entries(to, 1 + choice as u32 % 5, !choice.is_multiple_of(4));
                 self.delayed.extend(sent.into_iter().map(|(key, record)| (1 - site_index, name.clone(), key, record)));
             }
             28..30 if !self.delayed.is_empty() => {
@@ -133,7 +133,8 @@ impl<'a> TwoSiteModel<'a> {
                 }
             }
             28..33 => self.sites[site_index].configure(|rule| {
-                (rule.enabled, rule.paused, rule.existing_objects) = (choice % 4 > 0, choice % 4 == 1, choice % 3 > 0);
+                (rule.enabled, rule.paused, rule.existing_objects) =
+                    (!choice.is_multiple_of(4), choice % 4 == 1, !choice.is_multiple_of(3));
             }),
             33 => drop(self.sites[site_index].bucket.configure(&[]).unwrap()),
             34 => {
@@ -147,7 +148,7 @@ impl<'a> TwoSiteModel<'a> {
             37 => self.lose_site(site_index),
             38 => {
                 self.active = 1 - self.active;
-                self.sites[self.active].configure(|rule| rule.existing_objects = choice % 2 > 0);
+                self.sites[self.active].configure(|rule| rule.existing_objects = !choice.is_multiple_of(2));
             }
             _ => self.fail_back(),
         }
@@ -163,7 +164,7 @@ impl<'a> TwoSiteModel<'a> {
         match choice % 4 {
             0 => site.set_lock(key, version, LockChange::LegalHold(current_lock.legal_hold != Some(true))),
             1 => {
-                let mode = if choice % 3 > 0 { LockMode::Governance } else { LockMode::Compliance };
+                let mode = if !choice.is_multiple_of(3) { LockMode::Governance } else { LockMode::Compliance };
                 let requested = Retention { mode, until_ms: 2 * START_MS + 1000 * choice as u64 };
                 site.set_lock(
                     key,
