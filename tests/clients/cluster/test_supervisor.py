@@ -67,7 +67,7 @@ def test_the_tasks_of_a_server_restart(server, tmp_path):
     server.arguments += ["--audit-file", tmp_path / "audit", "--event-webhook", f"one=http://127.0.0.1:{free_port()}"]
     start(server)
     s3 = connect(server)
-    names = sorted(set(tasks("Restart")) - {*AT_STARTUP, *ON_DEMAND, *WITH_TLS, *OF_GATEWAY, "mdns"})
+    names = sorted(set(tasks("RestartTask")) - {*AT_STARTUP, *ON_DEMAND, *WITH_TLS, *OF_GATEWAY, "mdns"})
     # These two start other tasks, whose counts begin again with them.
     parents = ["event-groups", "replication-groups"]
     for batch in scaled([[name for name in names if name not in parents], parents], [[name] for name in names]):
@@ -178,7 +178,7 @@ def test_an_only_replica_that_has_stopped_is_not_reported_as_lost(server):
     round_trip(s3)
 
 
-@pytest.mark.parametrize("name", tasks("Exit"))
+@pytest.mark.parametrize("name", tasks("ExitProcess"))
 def test_an_essential_task_ends_the_process(server, name):
     start(server)
     server.wait_until_ready()
