@@ -1,7 +1,6 @@
 //! A request to one of the [`routes`](crate::routes), with the type of its response.
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,7 +8,8 @@ use serde::de::DeserializeOwned;
 /// A request whose response is an `R`. Nothing in it is percent-encoded yet.
 pub struct AdminCall<R> {
     pub request: AdminRequestParts,
-    response: PhantomData<fn() -> R>,
+    /// Decodes the response's body. As a pointer, each decoder is compiled once instead of in every crate that calls.
+    pub decode: fn(&[u8]) -> serde_json::Result<R>,
 }
 
 /// The parts of a [`AdminCall`] that are sent. The body may hold a secret.
@@ -56,9 +56,9 @@ impl AdminRequestParts {
     }
 }
 
-impl<R> From<AdminRequestParts> for AdminCall<R> {
-    fn from(request: AdminRequestParts) -> Self {
-        Self { request, response: PhantomData }
+impl<R> Clone for AdminCall<R> {
+    fn clone(&self) -> Self {
+        Self { request: self.request.clone(), decode: self.decode }
     }
 }
 
@@ -97,6 +97,23 @@ pub fn to_sorted_json(body: &impl Serialize) -> String {
 
 /// A body that is sent as it is: a policy document, a chunk, a frame of metadata or a step of a restore.
 pub struct RawBody(pub Vec<u8>);
+
+/// The body of a response.
+pub(crate) trait AdminResponse: Sized {
+    fn decode(body: &[u8]) -> serde_json::Result<Self>;
+}
+
+impl<T: DeserializeOwned> AdminResponse for T {
+    fn decode(body: &[u8]) -> serde_json::Result<Self> {
+        parse_json_body(body)
+    }
+}
+
+impl AdminResponse for RawBody {
+    fn decode(body: &[u8]) -> serde_json::Result<Self> {
+        Ok(Self(body.to_vec()))
+    }
+}
 
 /// The body of a request.
 pub trait AdminPayload {

@@ -1,7 +1,7 @@
-//! The table of routes. Each row is a function that builds a [`AdminCall`], a field of [`EARLY_GC_ROUTES`] to which the server binds a
-//! handler, and an operation of the OpenAPI document.
+//! The table of routes. Each row is a function that builds an [`AdminCall`], a field of [`ROUTES`] to which the server
+//! binds a handler, and an operation of the OpenAPI document.
 
-use crate::call::{AdminCall, AdminPayload, AdminRequestParts, AdminRouteSpec, EmptyResponse, RawBody};
+use crate::call::{AdminCall, AdminPayload, AdminRequestParts, AdminResponse, AdminRouteSpec, EmptyResponse, RawBody};
 use crate::deleted_buckets::{DeletedBuckets, PurgeDeletedRequest, UndeleteRequest, UndeleteResponse};
 use crate::status::HealthReport;
 use crate::{backup, chunks, faults, history, identities as iam, replication, settings, site, trace};
@@ -14,11 +14,12 @@ macro_rules! routes {
             $(#[doc = $doc])+
             pub fn $name($($parameter: &str,)* $(body: &$body)?) -> AdminCall<$response> {
                 let bytes: Option<Vec<u8>> = None$(.or(Some(<$body as AdminPayload>::to_bytes(body))))?;
-                AdminRequestParts::new(&ROUTES.$name, &[$($parameter),*], bytes.unwrap_or_default()).into()
+                let request = AdminRequestParts::new(&ROUTES.$name, &[$($parameter),*], bytes.unwrap_or_default());
+                AdminCall { request, decode: AdminResponse::decode }
             }
         )*
 
-        /// The type of [`EARLY_GC_ROUTES`].
+        /// The type of [`ROUTES`].
         pub struct RouteNames { $(pub $name: AdminRouteSpec),* }
 
         /// All routes, by name.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_admin::api;
-use cairn_gateway_admin_types::call::{AdminCall, AdminRequestParts, parse_json_body};
+use cairn_gateway_admin_types::call::{AdminCall, AdminRequestParts};
 use cairn_gateway_admin_types::history::HistoryOverview;
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_core::audit::{AuditTrail, ResponseSummary};
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
@@ -38,7 +39,6 @@ use http::header::{CONTENT_LENGTH, HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use http_body::Body as _;
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 
 /// Browser headers that are forwarded to each call, because policy conditions depend on them.
 const FORWARDED_HEADERS: [HeaderName; 6] = [
@@ -153,11 +153,9 @@ impl S3Call {
     }
 }
 
-fn decode_api_response<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
-    parse_json_body(body).map_err(|error| {
-        tracing::error!(%error, "failed to decode a response for a console page");
-        Code::InternalError.into()
-    })
+fn log_decode_error(error: &serde_json::Error) -> S3Error {
+    tracing::error!(%error, "failed to decode a response for a console page");
+    Code::InternalError.into()
 }
 
 /// Only the layer that checks the login and the CSRF token supplies this, so no page can be reached without them.
@@ -377,8 +375,9 @@ impl ConsoleRequest {
     ///
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
-    pub async fn call_api<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R, S3Error> {
-        decode_api_response(&self.reserve_memory_and_read_body(self.dispatch_api(call.request).await).await?)
+    pub async fn call_api<R>(&self, call: AdminCall<R>) -> Result<R, S3Error> {
+        let body = self.reserve_memory_and_read_body(self.dispatch_api(call.request).await).await?;
+        (call.decode)(&body).map_err(|error| log_decode_error(&error))
     }
 
     #[inline(never)]
@@ -416,7 +415,8 @@ impl ConsoleRequest {
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
     pub async fn history_overview_unaudited(&self, bucket: &str) -> Result<HistoryOverview, S3Error> {
         let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get(bucket, "")) };
-        decode_api_response(&self.reserve_memory_and_read_body(history::handle(&self.gateway, request).await).await?)
+        let body = self.reserve_memory_and_read_body(history::handle(&self.gateway, request).await).await?;
+        (routes::overview(bucket).decode)(&body).map_err(|error| log_decode_error(&error))
     }
 
     fn build_audited_api_request(&self, name: &'static str, key: String, call: S3Call) -> GatewayRequest {

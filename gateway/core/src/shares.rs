@@ -15,6 +15,7 @@ use cairn_storage_api::client::{Client, ServiceError};
 use cairn_storage_api::meta::record::{Quota, QuotaShare, QuotaShareChange, UsageAmount};
 use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::{GroupId, UserId, now_ms};
+use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -81,36 +82,41 @@ pub async fn query_quota_allows(
 
 /// Tries to enlarge a metadata group's share of the user's quota by `growth`. Returns false if the quota is exhausted,
 /// and true if the write should be retried.
-pub async fn enlarge_share_unless_exhausted(
+#[inline(never)]
+pub fn enlarge_share_unless_exhausted(
     client: &Client,
     user: UserId,
     group: GroupId,
     growth: UsageAmount,
     is_first_attempt: bool,
-) -> Result<bool, ServiceError> {
-    // This clock may differ from the group's, so after a second rejection treat a provisional share as expired.
-    let now_ms = if is_first_attempt { now_ms() } else { u64::MAX };
-    let quota = match read_group_share(client, user, group).await? {
-        Some(share_of_group) if !share_of_group.allows_growth(growth, now_ms) => share_of_group.quota,
-        // An earlier request has already enlarged the share.
-        _ => return Ok(true),
-    };
-    let shares = read_all_shares(client, user).await?;
-    if !quota.allows_growth(total_usage(&shares), growth) {
-        return Ok(false);
-    }
-    // The other groups keep an equal part of the remaining quota, so that their writes continue.
-    let remaining = remaining_quota(quota, sum_amounts([total_usage(&shares), growth]));
-    let group_count = shares.len().max(1) as u64;
-    let ticket = rand::random();
-    let spare = (remaining.objects / group_count, remaining.bytes / group_count);
-    let lower = |group| submit_share_change(client, user, group, QuotaShareChange::Lower { ticket, spare });
-    let Some(share_of_group) = lower(group).await? else { return Ok(true) };
-    let others = try_join_all(metadata_groups(client).into_iter().filter(|other| *other != group).map(lower)).await?;
-    if submit_share_change(client, user, group, build_allotment(ticket, &share_of_group, &others)).await?.is_none() {
-        tokio::time::sleep(Duration::from_millis(rand::random_range(0..MAX_CONFLICT_DELAY_MS))).await;
-    }
-    Ok(true)
+) -> BoxFuture<'_, Result<bool, ServiceError>> {
+    Box::pin(async move {
+        // This clock may differ from the group's, so after a second rejection treat a provisional share as expired.
+        let now_ms = if is_first_attempt { now_ms() } else { u64::MAX };
+        let quota = match read_group_share(client, user, group).await? {
+            Some(share_of_group) if !share_of_group.allows_growth(growth, now_ms) => share_of_group.quota,
+            // An earlier request has already enlarged the share.
+            _ => return Ok(true),
+        };
+        let shares = read_all_shares(client, user).await?;
+        if !quota.allows_growth(total_usage(&shares), growth) {
+            return Ok(false);
+        }
+        // The other groups keep an equal part of the remaining quota, so that their writes continue.
+        let remaining = remaining_quota(quota, sum_amounts([total_usage(&shares), growth]));
+        let group_count = shares.len().max(1) as u64;
+        let ticket = rand::random();
+        let spare = (remaining.objects / group_count, remaining.bytes / group_count);
+        let lower = |group| submit_share_change(client, user, group, QuotaShareChange::Lower { ticket, spare });
+        let Some(share_of_group) = lower(group).await? else { return Ok(true) };
+        let others =
+            try_join_all(metadata_groups(client).into_iter().filter(|other| *other != group).map(lower)).await?;
+        if submit_share_change(client, user, group, build_allotment(ticket, &share_of_group, &others)).await?.is_none()
+        {
+            tokio::time::sleep(Duration::from_millis(rand::random_range(0..MAX_CONFLICT_DELAY_MS))).await;
+        }
+        Ok(true)
+    })
 }
 
 /// Builds the change that gives a metadata group all of the quota that the other groups neither use nor have been

@@ -35,6 +35,7 @@ use cairn_storage_base::request_context::mark_client_caused;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{GenerationStamp, ROOT_GROUP, UserId, now_ms};
 use cairn_storage_base::{runtime, timer};
+use futures::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -431,7 +432,7 @@ impl UserCache {
     /// unavailable.
     pub async fn refresh(&self) -> bool {
         let last_sent_query = self.poller.state.borrow().last_sent_query;
-        self.request_poll_and_wait_until(QUERY_TIMEOUT, |state| state.last_completed_query > last_sent_query).await;
+        self.request_poll_and_wait_until(QUERY_TIMEOUT, &|state| state.last_completed_query > last_sent_query).await;
         self.poller.state.borrow().last_completed_query > last_sent_query
     }
 
@@ -444,13 +445,18 @@ impl UserCache {
             }
             if state.table_no_older_than(MAX_STALE_AGE).is_some() { REFRESH_TIMEOUT } else { QUERY_TIMEOUT }
         };
-        Box::pin(self.request_poll_and_wait_until(max_wait, |state| state.usable_table().is_some())).await;
+        self.request_poll_and_wait_until(max_wait, &|state| state.usable_table().is_some()).await;
         let state = self.poller.state.borrow();
         state.table_no_older_than(MAX_STALE_AGE).map(find).ok_or_else(|| Code::ServiceUnavailable.into())
     }
 
     /// Triggers a poll, and waits until the state satisfies `condition` or the timeout expires.
-    async fn request_poll_and_wait_until(&self, max_wait: Duration, condition: impl FnMut(&UserCacheState) -> bool) {
+    #[inline(never)]
+    fn request_poll_and_wait_until<'a>(
+        &'a self,
+        max_wait: Duration,
+        condition: &'a (dyn Fn(&UserCacheState) -> bool + Sync),
+    ) -> BoxFuture<'a, ()> {
         self.poll_tasks.get_or_init(|| {
             let state = || (self.client.clone(), self.poller.clone());
             let poll =
@@ -460,7 +466,7 @@ impl UserCache {
             [poll, changes].map(AbortOnDropHandle::new)
         });
         self.poller.poll_requested.notify_one();
-        let _ = timeout(max_wait, self.poller.state.subscribe().wait_for(condition)).await;
+        Box::pin(async move { drop(timeout(max_wait, self.poller.state.subscribe().wait_for(condition)).await) })
     }
 }
 

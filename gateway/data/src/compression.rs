@@ -19,6 +19,7 @@ use crate::error::ReadError;
 /// The data in one frame, in bytes. It divides the length of an upload buffer.
 pub(crate) const COMPRESSION_FRAME_LEN: usize = 128 << 10;
 const FORMAT_VERSION: u8 = 1;
+/// `.cargo/config.toml` leaves the algorithms of higher levels out of the build.
 const ZSTD_LEVEL: i32 = 3;
 
 /// The probe examines this many runs of [`PROBE_SAMPLE_LEN`] bytes, spread over a frame.

@@ -87,7 +87,7 @@ impl HashScheduler {
     ) -> HashJob<T> {
         let permits = self.permits.clone();
         let job = self.jobs.token();
-        AbortOnDropHandle::new(tokio::spawn(async move {
+        AbortOnDropHandle::new(runtime::spawn(async move {
             let _job = job;
             let permit = permits.acquire(1, size, bytes).await;
             runtime::spawn_blocking(move || work(permit)).await

@@ -13,6 +13,7 @@ use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml;
 use cairn_storage_base::request_context::inherit_context;
+use cairn_storage_base::runtime;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Response, header};
@@ -68,7 +69,7 @@ impl DeferredReply {
     ) -> Option<Body> {
         let work = self.0.lock().take()?;
         // Spawn a task: the body is not polled while the client is not reading, and stalled work would hold resources.
-        let work: BoxFuture<'static, HandlerResult> = AbortOnDropHandle::new(tokio::spawn(inherit_context(work)))
+        let work: BoxFuture<'static, HandlerResult> = AbortOnDropHandle::new(runtime::spawn(inherit_context(work)))
             .map(|result| {
                 result.unwrap_or_else(|error| {
                     tracing::error!(%error, "request task panicked or was cancelled");

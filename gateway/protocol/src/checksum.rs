@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
+use cairn_storage_digest::{compute_crc, start_crc, update_crc, update_xxh3};
 use crc_fast::CrcAlgorithm;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sha1::Digest;
@@ -301,7 +302,7 @@ pub enum ChecksumHasher {
 
 impl ChecksumHasher {
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
-        let crc = |kind| Self::Crc(algorithm, crc_fast::Digest::new(kind));
+        let crc = |kind| Self::Crc(algorithm, start_crc(kind));
         match algorithm {
             ChecksumAlgorithm::Crc32 => crc(CRC32),
             ChecksumAlgorithm::Crc32c => crc(CRC32C),
@@ -318,13 +319,13 @@ impl ChecksumHasher {
 
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
-            Self::Crc(_, digest) => digest.update(bytes),
+            Self::Crc(_, digest) => update_crc(digest, bytes),
             Self::Md5(digest) => digest.update(bytes),
             Self::Sha1(digest) => digest.update(bytes),
             Self::Sha256(digest) => digest.update(bytes),
             Self::Sha512(digest) => digest.update(bytes),
             Self::XxHash64(digest) => digest.update(bytes),
-            Self::XxHash3(digest) | Self::XxHash128(digest) => digest.update(bytes),
+            Self::XxHash3(digest) | Self::XxHash128(digest) => update_xxh3(digest, bytes),
         }
     }
 
@@ -368,7 +369,7 @@ pub fn combine_full_object<'a>(
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<Checksum> {
     let kind = crc_algorithm(algorithm)?;
-    let mut combined = crc_fast::checksum(kind, b"");
+    let mut combined = compute_crc(kind, b"");
     for (value, size) in parts {
         if value.len() != digest_len(algorithm) {
             return None;

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use anyhow::{Result, ensure};
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::XmlReader;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Method};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -175,71 +176,79 @@ impl<'a> BucketLister<'a> {
         self.fetch_page_into_buffer(page_query, false).await
     }
 
-    async fn fetch_page_into_buffer(
+    #[inline(never)]
+    fn fetch_page_into_buffer(
         &mut self,
         page_query: Vec<(&'static str, String)>,
         with_metadata: bool,
-    ) -> Result<()> {
-        let (kind, root) = match self.has_versions {
-            true => (("versions", String::new()), "ListVersionsResult"),
-            false => (("list-type", "2".to_owned()), "ListBucketResult"),
-        };
-        let mut query = [page_query.clone(), vec![kind, ("encoding-type", "url".to_owned())]].concat();
-        if !self.prefix.is_empty() {
-            query.push(("prefix", self.prefix.clone()));
-        }
-        if with_metadata {
-            query.push(("metadata", "true".to_owned()));
-        }
-        query.sort_unstable();
-        let mut request = RemoteRequest { method: Method::GET, bucket: self.bucket, query, ..RemoteRequest::default() };
-        if self.has_versions {
-            request.headers.insert("x-cairn-read-lineage", HeaderValue::from_static("true"));
-        }
-        let text = match self.store.fetch_document(&request).await {
-            Err(error)
-                if self.has_versions && page_query.is_empty() && s3_error_code(&error) == Some("NotImplemented") =>
-            {
-                (self.has_versions, self.next_page_query) = (false, Some(page_query));
-                return Ok(());
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (kind, root) = match self.has_versions {
+                true => (("versions", String::new()), "ListVersionsResult"),
+                false => (("list-type", "2".to_owned()), "ListBucketResult"),
+            };
+            let mut query = [page_query.clone(), vec![kind, ("encoding-type", "url".to_owned())]].concat();
+            if !self.prefix.is_empty() {
+                query.push(("prefix", self.prefix.clone()));
             }
-            text => text?,
-        };
-        // Not all stores support `encoding-type`.
-        let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
-        let decode = |text: String| if is_encoded { decode_key(&text) } else { text };
-        let mut is_truncated = false;
-        let mut next_query = Vec::new();
-        let is_cairn = self.store.is_cairn();
-        let buffered = &mut self.buffered;
-        let folders = &mut self.folders;
-        for_each_xml_child(&text, root, |name, reader| {
-            match name {
-                "IsTruncated" => is_truncated = reader.read_text_and_leave()? == "true",
-                "NextKeyMarker" => next_query.push(("key-marker", reader.read_text_and_leave()?)),
-                "NextVersionIdMarker" => next_query.push(("version-id-marker", reader.read_text_and_leave()?)),
-                "NextContinuationToken" => next_query.push(("continuation-token", reader.read_text_and_leave()?)),
-                "CommonPrefixes" => {
-                    while reader.enter_next_child()?.is_some() {
-                        folders.push(decode(reader.read_text_and_leave()?));
+            if with_metadata {
+                query.push(("metadata", "true".to_owned()));
+            }
+            query.sort_unstable();
+            let mut request =
+                RemoteRequest { method: Method::GET, bucket: self.bucket, query, ..RemoteRequest::default() };
+            if self.has_versions {
+                request.headers.insert("x-cairn-read-lineage", HeaderValue::from_static("true"));
+            }
+            let text = match self.store.fetch_document(&request).await {
+                Err(error)
+                    if self.has_versions
+                        && page_query.is_empty()
+                        && s3_error_code(&error) == Some("NotImplemented") =>
+                {
+                    (self.has_versions, self.next_page_query) = (false, Some(page_query));
+                    return Ok(());
+                }
+                text => text?,
+            };
+            // Not all stores support `encoding-type`.
+            let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
+            let decode = |text: String| if is_encoded { decode_key(&text) } else { text };
+            let mut is_truncated = false;
+            let mut next_query = Vec::new();
+            let is_cairn = self.store.is_cairn();
+            let buffered = &mut self.buffered;
+            let folders = &mut self.folders;
+            for_each_xml_child(&text, root, |name, reader| {
+                match name {
+                    "IsTruncated" => is_truncated = reader.read_text_and_leave()? == "true",
+                    "NextKeyMarker" => next_query.push(("key-marker", reader.read_text_and_leave()?)),
+                    "NextVersionIdMarker" => next_query.push(("version-id-marker", reader.read_text_and_leave()?)),
+                    "NextContinuationToken" => next_query.push(("continuation-token", reader.read_text_and_leave()?)),
+                    "CommonPrefixes" => {
+                        while reader.enter_next_child()?.is_some() {
+                            folders.push(decode(reader.read_text_and_leave()?));
+                        }
                     }
+                    "Version" | "DeleteMarker" | "Contents" => {
+                        let (key, version) = read_entry(reader, with_metadata, is_cairn)?;
+                        buffered
+                            .push_back((decode(key), RemoteVersion { is_marker: name == "DeleteMarker", ..version }));
+                    }
+                    _ => reader.skip_element()?,
                 }
-                "Version" | "DeleteMarker" | "Contents" => {
-                    let (key, version) = read_entry(reader, with_metadata, is_cairn)?;
-                    buffered.push_back((decode(key), RemoteVersion { is_marker: name == "DeleteMarker", ..version }));
-                }
-                _ => reader.skip_element()?,
+                Ok(())
+            })?;
+            // Not all stores encode the key marker. It is the last key, either verbatim or encoded.
+            let last = self.buffered.back().map(|(key, _)| key);
+            for (_, marker) in
+                next_query.iter_mut().filter(|(name, marker)| *name == "key-marker" && last != Some(marker))
+            {
+                *marker = decode(std::mem::take(marker));
             }
+            self.next_page_query = is_truncated.then_some(next_query);
             Ok(())
-        })?;
-        // Not all stores encode the key marker. It is the last key, either verbatim or encoded.
-        let last = self.buffered.back().map(|(key, _)| key);
-        for (_, marker) in next_query.iter_mut().filter(|(name, marker)| *name == "key-marker" && last != Some(marker))
-        {
-            *marker = decode(std::mem::take(marker));
-        }
-        self.next_page_query = is_truncated.then_some(next_query);
-        Ok(())
+        })
     }
 }
 

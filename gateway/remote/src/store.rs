@@ -352,30 +352,38 @@ impl RemoteStore {
         self.sign_and_send(&request.method, url, headers, timeout, hash, body).await
     }
 
-    async fn sign_and_send(
-        &self,
-        method: &Method,
+    #[inline(never)]
+    fn sign_and_send<'a>(
+        &'a self,
+        method: &'a Method,
         url: Url,
         mut headers: HeaderMap,
         timeout: Option<Duration>,
         hash: String,
         body: Body,
-    ) -> Result<Response> {
-        if let Some(token) = &self.session_token {
-            let token = HeaderValue::from_str(token).context("the session token contains invalid characters")?;
-            headers.insert("x-amz-security-token", token);
-        }
-        // Leave `Content-Length` unsigned, because a proxy may change the transfer encoding.
-        let len = headers.remove(header::CONTENT_LENGTH);
-        let stripped_prefix =
-            if self.strips_prefix.load(Ordering::Relaxed) { self.base_url.path().trim_end_matches('/') } else { "" };
-        let raw_path = url.path().strip_prefix(stripped_prefix).unwrap_or_default();
-        let unsigned =
-            RequestToSign { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
-        let signed = build_signature_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
-        headers.extend(signed);
-        headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
-        self.send_and_learn_region(self.client.request(method.clone(), url).headers(headers).body(body), timeout).await
+    ) -> BoxFuture<'a, Result<Response>> {
+        Box::pin(async move {
+            if let Some(token) = &self.session_token {
+                let token = HeaderValue::from_str(token).context("the session token contains invalid characters")?;
+                headers.insert("x-amz-security-token", token);
+            }
+            // Leave `Content-Length` unsigned, because a proxy may change the transfer encoding.
+            let len = headers.remove(header::CONTENT_LENGTH);
+            let stripped_prefix = if self.strips_prefix.load(Ordering::Relaxed) {
+                self.base_url.path().trim_end_matches('/')
+            } else {
+                ""
+            };
+            let raw_path = url.path().strip_prefix(stripped_prefix).unwrap_or_default();
+            let unsigned =
+                RequestToSign { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
+            let signed =
+                build_signature_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
+            headers.extend(signed);
+            headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
+            self.send_and_learn_region(self.client.request(method.clone(), url).headers(headers).body(body), timeout)
+                .await
+        })
     }
 
     /// Sends a request that has `timeout` to complete, or else an idle timeout.

@@ -2,6 +2,7 @@
 
 use axum::Router;
 use cairn_storage_base::descriptors;
+use cairn_storage_base::runtime;
 use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -24,7 +25,7 @@ pub fn serve_auxiliary(listener: TcpListener, router: Router) -> BoxFuture<'stat
                 http1::Builder::new().max_buf_size(BUFFER_BYTES).serve_connection(TokioIo::new(stream), service);
             connections
                 .push_evicting_oldest(
-                    tokio::spawn(connection).abort_handle(),
+                    runtime::spawn(connection).abort_handle(),
                     descriptors::installed_limits().auxiliary_connections,
                 )
                 .await;

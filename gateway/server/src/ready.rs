@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::runtime;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -42,7 +43,7 @@ impl ReadinessCache {
                 }
                 _ => {
                     // Spawn a task, so that a client's disconnect does not force the next caller to start a new check.
-                    let task = tokio::spawn(tokio::time::timeout(CHECK_TIMEOUT, (self.check)()));
+                    let task = runtime::spawn(tokio::time::timeout(CHECK_TIMEOUT, (self.check)()));
                     let result = async { matches!(task.await, Ok(Ok(true))) }.boxed().shared();
                     *last = Some(CachedCheck { started: Instant::now(), result: result.clone() });
                     result

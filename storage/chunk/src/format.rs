@@ -12,6 +12,7 @@ use cairn_storage_base::layout::{
     CHECKSUM_BLOCK_LEN, FIXED_HEADER_LEN, MAC_LEN, SEGMENT_PAGE_LEN, block_count, record_header_len,
 };
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, UnixMillis};
+use cairn_storage_digest::{crc32c, start_crc, update_crc};
 use crc_fast::CrcAlgorithm::Crc32Iscsi as Crc32c;
 
 /// The byte offset of a segment's first record.
@@ -126,20 +127,20 @@ pub fn record_len(len: u32) -> u64 {
 
 /// CRC-32C of one block.
 pub fn block_checksum(block: &[u8]) -> u32 {
-    crc_fast::checksum(Crc32c, block) as u32
+    crc32c(block)
 }
 
 /// Returns the CRC-32C of each block of a chunk that is split into pieces.
 pub fn block_checksums(parts: &[Bytes]) -> Box<[u32]> {
     let total: usize = parts.iter().map(Bytes::len).sum();
     let mut out = Vec::with_capacity(total.div_ceil(CHECKSUM_BLOCK_LEN));
-    let mut digest = crc_fast::Digest::new(Crc32c);
+    let mut digest = start_crc(Crc32c);
     let mut block_remaining = CHECKSUM_BLOCK_LEN;
     for part in parts {
         let mut rest = &part[..];
         while !rest.is_empty() {
             let (head, tail) = rest.split_at(rest.len().min(block_remaining));
-            digest.update(head);
+            update_crc(&mut digest, head);
             block_remaining -= head.len();
             rest = tail;
             if block_remaining == 0 {

@@ -11,6 +11,7 @@ use cairn_storage_base::runtime;
 use cairn_storage_base::shard::is_piece_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, ErasureScheme, StorageForm};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 
 use crate::stripe;
 
@@ -62,53 +63,61 @@ impl LocatedPieces {
 }
 
 /// Returns the pieces of each of `chunks`, with one batch of lookups for each disk.
-pub async fn query_disks_for_pieces(
-    client: &Client,
-    map: &ClusterMap,
-    chunks: &[ChunkId],
+#[inline(never)]
+pub fn query_disks_for_pieces<'a>(
+    client: &'a Client,
+    map: &'a ClusterMap,
+    chunks: &'a [ChunkId],
     scope: SearchScope,
-) -> Vec<LocatedPieces> {
-    let mut lookups_by_disk: BTreeMap<DiskId, Vec<(usize, ChunkId)>> = BTreeMap::new();
-    for (index, chunk) in chunks.iter().enumerate() {
-        for (form, table) in map.layout.tables() {
-            let positions = if let StorageForm::Shards(scheme) = form { scheme.width() } else { 1 };
-            let mut holders: Vec<(DiskId, usize)> = match scope {
-                SearchScope::Rows => table
-                    .row_of(chunk)
-                    .assigned_and_leaving_disks()
-                    .map(|(disk, index)| (disk, index % positions))
-                    .collect(),
-                SearchScope::Everywhere => {
-                    map.disks.iter().flat_map(|disk| (0..positions).map(|position| (disk.id, position))).collect()
-                }
-            };
-            holders.sort_unstable();
-            holders.dedup();
-            for (disk, position) in holders {
-                lookups_by_disk.entry(disk).or_default().extend(chunk.piece_id(form, position).map(|id| (index, id)));
-            }
-        }
-    }
-    lookups_by_disk.retain(|disk, _| map.disk(*disk).is_some_and(|entry| entry.state != DiskState::Removed));
-    let mut responses = futures::stream::iter(lookups_by_disk)
-        .map(|(disk, pieces)| async move { (disk, query_disk_for_piece_stats(client, disk, &pieces).await, pieces) })
-        .buffered(CONCURRENT_DISKS);
-    let mut located = vec![LocatedPieces::default(); chunks.len()];
-    while let Some((disk, result, pieces)) = responses.next().await {
-        match result {
-            Ok(result) => {
-                for ((index, _), piece) in pieces.into_iter().zip(result) {
-                    located[index].pieces.extend(piece.map(|piece| (disk, piece)));
+) -> BoxFuture<'a, Vec<LocatedPieces>> {
+    Box::pin(async move {
+        let mut lookups_by_disk: BTreeMap<DiskId, Vec<(usize, ChunkId)>> = BTreeMap::new();
+        for (index, chunk) in chunks.iter().enumerate() {
+            for (form, table) in map.layout.tables() {
+                let positions = if let StorageForm::Shards(scheme) = form { scheme.width() } else { 1 };
+                let mut holders: Vec<(DiskId, usize)> = match scope {
+                    SearchScope::Rows => table
+                        .row_of(chunk)
+                        .assigned_and_leaving_disks()
+                        .map(|(disk, index)| (disk, index % positions))
+                        .collect(),
+                    SearchScope::Everywhere => {
+                        map.disks.iter().flat_map(|disk| (0..positions).map(|position| (disk.id, position))).collect()
+                    }
+                };
+                holders.sort_unstable();
+                holders.dedup();
+                for (disk, position) in holders {
+                    lookups_by_disk
+                        .entry(disk)
+                        .or_default()
+                        .extend(chunk.piece_id(form, position).map(|id| (index, id)));
                 }
             }
-            Err(_) => pieces.into_iter().for_each(|(index, _)| located[index].unreachable.push(disk)),
         }
-    }
-    for located in &mut located {
-        located.pieces.sort_by_key(|(disk, piece)| (piece.id, !client.is_local(*disk)));
-        located.unreachable.dedup();
-    }
-    located
+        lookups_by_disk.retain(|disk, _| map.disk(*disk).is_some_and(|entry| entry.state != DiskState::Removed));
+        let mut responses = futures::stream::iter(lookups_by_disk)
+            .map(
+                |(disk, pieces)| async move { (disk, query_disk_for_piece_stats(client, disk, &pieces).await, pieces) },
+            )
+            .buffered(CONCURRENT_DISKS);
+        let mut located = vec![LocatedPieces::default(); chunks.len()];
+        while let Some((disk, result, pieces)) = responses.next().await {
+            match result {
+                Ok(result) => {
+                    for ((index, _), piece) in pieces.into_iter().zip(result) {
+                        located[index].pieces.extend(piece.map(|piece| (disk, piece)));
+                    }
+                }
+                Err(_) => pieces.into_iter().for_each(|(index, _)| located[index].unreachable.push(disk)),
+            }
+        }
+        for located in &mut located {
+            located.pieces.sort_by_key(|(disk, piece)| (piece.id, !client.is_local(*disk)));
+            located.unreachable.dedup();
+        }
+        located
+    })
 }
 
 async fn query_disk_for_piece_stats(
@@ -140,29 +149,32 @@ pub async fn read_verified_piece(client: &Client, disk: DiskId, piece: &PieceSta
 ///
 /// # Errors
 /// `NotFound` if no form has enough pieces, or else the error of the last form tried.
-pub async fn read_verified_chunk(
-    client: &Client,
+#[inline(never)]
+pub fn read_verified_chunk<'a>(
+    client: &'a Client,
     chunk: ChunkId,
-    located: &LocatedPieces,
-) -> Result<Vec<Bytes>, DiskError> {
-    let mut result = Err(DiskError::NotFound);
-    for form in located.readable_forms() {
-        if let StorageForm::Shards(scheme) = form {
-            result =
-                read_and_decode_stripe(client, chunk, scheme, located.pieces_in_form(form).copied().collect()).await;
-        } else {
-            for (disk, piece) in located.pieces_in_form(form) {
-                result = read_verified_piece(client, *disk, piece).await;
-                if result.is_ok() {
-                    break;
+    located: &'a LocatedPieces,
+) -> BoxFuture<'a, Result<Vec<Bytes>, DiskError>> {
+    Box::pin(async move {
+        let mut result = Err(DiskError::NotFound);
+        for form in located.readable_forms() {
+            if let StorageForm::Shards(scheme) = form {
+                result = read_and_decode_stripe(client, chunk, scheme, located.pieces_in_form(form).copied().collect())
+                    .await;
+            } else {
+                for (disk, piece) in located.pieces_in_form(form) {
+                    result = read_verified_piece(client, *disk, piece).await;
+                    if result.is_ok() {
+                        break;
+                    }
                 }
             }
+            if result.is_ok() {
+                break;
+            }
         }
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
+        result
+    })
 }
 
 /// Decodes a chunk from the first k distinct readable `shards`, and checks its hash. With parity shards first, this

@@ -93,7 +93,7 @@ fn block_checksums(payload: &[Bytes], len: usize) -> impl Iterator<Item = u32> {
     let mut scratch = Vec::new();
     (0..len).step_by(CHECKSUM_BLOCK_LEN).map(move |start| {
         let block = cursor.read_next((len - start).min(CHECKSUM_BLOCK_LEN), &mut scratch);
-        crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, block) as u32
+        cairn_storage_digest::crc32c(block)
     })
 }
 

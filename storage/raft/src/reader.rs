@@ -12,7 +12,6 @@ use cairn_storage_api::meta::command::PREFETCH_TIMEOUT;
 use cairn_storage_api::meta::{CommandBatch, CommandEnvelope, Query, QueryResponse, StoreError};
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::{OperationId, now_ms};
-use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
@@ -114,7 +113,7 @@ impl StoreReader {
         if !jobs.contains_key(&operation) && jobs.len() < MAX_JOBS {
             metrics::counter!("cairn_raft_slow_prefetches_total").increment(1);
             let job = jobs.entry(operation).or_default().clone();
-            tokio::spawn(self.clone().run_job(job, envelope.clone()).boxed());
+            runtime::spawn(self.clone().run_job(job, envelope.clone()));
         }
         jobs.get(&operation).cloned()
     }

@@ -1,5 +1,6 @@
 use std::sync::atomic::AtomicUsize;
 
+use futures::FutureExt;
 use futures::future::join_all;
 
 use super::*;

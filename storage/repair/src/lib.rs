@@ -37,6 +37,7 @@ mod transfer_budget;
 
 use std::sync::Arc;
 
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 
@@ -61,6 +62,6 @@ pub fn start_maintenance(node: &Arc<dyn MaintenanceNode>, options: &RepairOption
         tasks::LIFECYCLE.run(state(), |(node, options)| expire::run_lifecycle(node, options)),
         tasks::REPAIR.run(state(), |(node, options)| heal::run_repair_queues(node, options)),
     ] {
-        tokio::spawn(shutdown.clone().run_until_cancelled_owned(task));
+        runtime::spawn(shutdown.clone().run_until_cancelled_owned(task));
     }
 }

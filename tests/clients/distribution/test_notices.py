@@ -46,7 +46,6 @@ def test_bundled_code_and_runtime_libraries_are_credited(notices: dict[str, str]
         "aws-lc-sys": ["Amazon", "fiat-crypto"],
         "libmimalloc-sys": ["Microsoft"],
         "ring": ["Brian Smith", "fiat-crypto"],
-        "parquet": ["The Apache Software Foundation"],
         "vsimd": ["Nugine", "Permission is hereby granted"],
         "The Rust standard library": ["The Rust Project Developers"],
         "libstdc++": ["GCC RUNTIME LIBRARY EXCEPTION"],

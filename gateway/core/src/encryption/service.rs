@@ -17,6 +17,7 @@ use cairn_gateway_policy::kms_key_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::BucketId;
+use futures::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -153,47 +154,54 @@ impl KeyService {
     }
 
     /// Has the service unwrap `wrapped`, or generate a key if it is `None`.
-    async fn request_new_or_unwrapped_key(&self, key_id: &str, wrapped: Option<&str>) -> Result<SealingKey, S3Error> {
-        let name = Some(kms_key_name(key_id))
-            .filter(|name| is_safe_path_segment(name))
-            .ok_or_else(|| kms_key_not_found(key_id))?;
-        let (action, body) = match (&self.api, wrapped) {
-            (KeyServiceApi::Vault(_), None) => ("datakey/plaintext", json!({ "bits": 256 })),
-            (KeyServiceApi::Vault(_), Some(_)) => ("decrypt", json!({ "ciphertext": wrapped })),
-            (KeyServiceApi::Kes, None) => ("v1/key/generate", json!({})),
-            (KeyServiceApi::Kes, Some(_)) => ("v1/key/decrypt", json!({ "ciphertext": wrapped })),
-        };
-        let request = async {
-            let _permit = self.permits.acquire().await;
-            let mut headers = HeaderMap::new();
-            if let KeyServiceApi::Vault(tokens) = &self.api {
-                headers.insert("x-vault-token", tokens.get_or_fetch_header().await?);
-            }
-            self.server
-                .post_to_path(&format!("{action}/{name}"), headers, body.to_string().into())
-                .await
-                .map_err(log_key_service_unavailable)
-        };
-        let (status, body) = timeout(REQUEST_TIMEOUT, request).await.map_err(log_key_service_unavailable)??;
-        let KeyServiceResponse { data, mut errors, key, message } =
-            serde_json::from_slice(&Zeroizing::new(body)).unwrap_or_default();
-        let data = data.unwrap_or(key);
-        errors.extend(message);
-        if status != StatusCode::OK {
-            let errors = errors.join("; ");
-            let Some(error) = to_client_error(status, &errors, key_id) else {
-                return Err(log_key_service_unavailable(format_args!("{status} {errors:?}")));
+    #[inline(never)]
+    fn request_new_or_unwrapped_key<'a>(
+        &'a self,
+        key_id: &'a str,
+        wrapped: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<SealingKey, S3Error>> {
+        Box::pin(async move {
+            let name = Some(kms_key_name(key_id))
+                .filter(|name| is_safe_path_segment(name))
+                .ok_or_else(|| kms_key_not_found(key_id))?;
+            let (action, body) = match (&self.api, wrapped) {
+                (KeyServiceApi::Vault(_), None) => ("datakey/plaintext", json!({ "bits": 256 })),
+                (KeyServiceApi::Vault(_), Some(_)) => ("decrypt", json!({ "ciphertext": wrapped })),
+                (KeyServiceApi::Kes, None) => ("v1/key/generate", json!({})),
+                (KeyServiceApi::Kes, Some(_)) => ("v1/key/decrypt", json!({ "ciphertext": wrapped })),
             };
-            tracing::warn!(key = name, %status, errors, "key service rejected the request for a key");
-            return Err(error);
-        }
-        let secret = Zeroizing::new(BASE64_STANDARD.decode(Zeroizing::new(data.plaintext)).unwrap_or_default());
-        if secret.len() != 32 {
-            return Err(log_key_service_unavailable("the response has no valid plaintext key"));
-        }
-        Ok(SealingKey {
-            keyring: Keyring::from_raw_keys([&secret[..]]).map_err(log_key_service_unavailable)?,
-            wrapped: data.ciphertext,
+            let request = async {
+                let _permit = self.permits.acquire().await;
+                let mut headers = HeaderMap::new();
+                if let KeyServiceApi::Vault(tokens) = &self.api {
+                    headers.insert("x-vault-token", tokens.get_or_fetch_header().await?);
+                }
+                self.server
+                    .post_to_path(&format!("{action}/{name}"), headers, body.to_string().into())
+                    .await
+                    .map_err(log_key_service_unavailable)
+            };
+            let (status, body) = timeout(REQUEST_TIMEOUT, request).await.map_err(log_key_service_unavailable)??;
+            let KeyServiceResponse { data, mut errors, key, message } =
+                serde_json::from_slice(&Zeroizing::new(body)).unwrap_or_default();
+            let data = data.unwrap_or(key);
+            errors.extend(message);
+            if status != StatusCode::OK {
+                let errors = errors.join("; ");
+                let Some(error) = to_client_error(status, &errors, key_id) else {
+                    return Err(log_key_service_unavailable(format_args!("{status} {errors:?}")));
+                };
+                tracing::warn!(key = name, %status, errors, "key service rejected the request for a key");
+                return Err(error);
+            }
+            let secret = Zeroizing::new(BASE64_STANDARD.decode(Zeroizing::new(data.plaintext)).unwrap_or_default());
+            if secret.len() != 32 {
+                return Err(log_key_service_unavailable("the response has no valid plaintext key"));
+            }
+            Ok(SealingKey {
+                keyring: Keyring::from_raw_keys([&secret[..]]).map_err(log_key_service_unavailable)?,
+                wrapped: data.ciphertext,
+            })
         })
     }
 }

@@ -17,6 +17,7 @@ use cairn_storage_base::incremental_budget::{IncrementalBudget, IncrementalReser
 use cairn_storage_base::memory::{self, MemoryPart};
 use cairn_storage_base::memory_wait::MemoryWait;
 use cairn_storage_base::types::UserId;
+use futures::future::BoxFuture;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use sha2::{Digest, Sha256};
@@ -111,32 +112,38 @@ impl GatewayRequest {
     /// # Errors
     /// `MaxMessageLengthExceeded`, `IncompleteBody`, `RequestTimeout`, `SlowDown` if too many documents are being read,
     /// or the error of a failed verification.
-    pub async fn read_verified_body(&mut self, gateway: &Gateway) -> Result<RequestDocument, S3Error> {
-        let limit = self.document_len;
-        let bounds = &gateway.settings().bounds;
-        let content_md5 = checksum::parse_content_md5(&self.headers)?;
-        let requested_checksum = RequestedChecksum::from_headers(&self.headers)?;
-        let declared_len = content_length(&self.headers);
-        if declared_len.is_some_and(|len| len > 2 * limit as u64) {
-            return Err(limits::body_too_large(limit));
-        }
-        let max_len = declared_len.and_then(|len| usize::try_from(len).ok()).unwrap_or(limit).min(limit);
-        let mut reservation = gateway.document_budget().empty_reservation(self.caller.id, max_len);
-        let body = self.body.take();
-        let reading = read_body(body, &self.payload, &mut reservation, limit);
-        let (bytes, trailers) = timeout(bounds.body_timeout, reading).await.map_err(|_| Code::RequestTimeout)??;
-        if let PayloadEncoding::Sha256(signed_hash) = &self.payload
-            && Sha256::digest(&bytes).as_slice() != signed_hash
-        {
-            return Err(Code::XAmzContentSHA256Mismatch.into());
-        }
-        if content_md5.is_some_and(|md5| md5::Md5::digest(&bytes).as_slice() != md5) {
-            return Err(Code::BadDigest.into());
-        }
-        let computed = requested_checksum.algorithm.map(|algorithm| checksum::compute(algorithm, &bytes));
-        requested_checksum.verify(computed.as_ref(), &trailers)?;
-        cairn_gateway_protocol::xml::check_depth(&bytes, bounds.xml_depth)?;
-        Ok(RequestDocument { bytes, _reservation: reservation })
+    #[inline(never)]
+    pub fn read_verified_body<'a>(
+        &'a mut self,
+        gateway: &'a Gateway,
+    ) -> BoxFuture<'a, Result<RequestDocument, S3Error>> {
+        Box::pin(async move {
+            let limit = self.document_len;
+            let bounds = &gateway.settings().bounds;
+            let content_md5 = checksum::parse_content_md5(&self.headers)?;
+            let requested_checksum = RequestedChecksum::from_headers(&self.headers)?;
+            let declared_len = content_length(&self.headers);
+            if declared_len.is_some_and(|len| len > 2 * limit as u64) {
+                return Err(limits::body_too_large(limit));
+            }
+            let max_len = declared_len.and_then(|len| usize::try_from(len).ok()).unwrap_or(limit).min(limit);
+            let mut reservation = gateway.document_budget().empty_reservation(self.caller.id, max_len);
+            let body = self.body.take();
+            let reading = read_body(body, &self.payload, &mut reservation, limit);
+            let (bytes, trailers) = timeout(bounds.body_timeout, reading).await.map_err(|_| Code::RequestTimeout)??;
+            if let PayloadEncoding::Sha256(signed_hash) = &self.payload
+                && Sha256::digest(&bytes).as_slice() != signed_hash
+            {
+                return Err(Code::XAmzContentSHA256Mismatch.into());
+            }
+            if content_md5.is_some_and(|md5| md5::Md5::digest(&bytes).as_slice() != md5) {
+                return Err(Code::BadDigest.into());
+            }
+            let computed = requested_checksum.algorithm.map(|algorithm| checksum::compute(algorithm, &bytes));
+            requested_checksum.verify(computed.as_ref(), &trailers)?;
+            cairn_gateway_protocol::xml::check_depth(&bytes, bounds.xml_depth)?;
+            Ok(RequestDocument { bytes, _reservation: reservation })
+        })
     }
 }
 

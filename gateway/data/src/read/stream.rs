@@ -13,6 +13,7 @@ use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_base::buffer::BUFFER_LEN;
 use cairn_storage_base::layout::CHECKSUM_BLOCK_LEN;
 use cairn_storage_base::request_context::{PhaseTimer, WaitPhase, inherit_context};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ChunkId, GroupId, ManifestId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
@@ -282,7 +283,7 @@ impl ObjectReadStream {
         let response: BoxFuture<'static, _> = if is_alone {
             Box::pin(fetch)
         } else {
-            let task = AbortOnDropHandle::new(tokio::spawn(inherit_context(fetch)));
+            let task = AbortOnDropHandle::new(runtime::spawn(inherit_context(fetch)));
             Box::pin(async move {
                 task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, "chunk read task panicked or was cancelled");

@@ -22,6 +22,7 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_base::queue::{FairSemaphore, SizeClass};
 use cairn_storage_base::request_context::{PhaseTimer, WaitPhase, inherit_context};
+use cairn_storage_base::runtime;
 use cairn_storage_base::shard::shard_payload_len;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, ManifestId, StorageForm, now_ms};
 use parking_lot::Mutex;
@@ -322,7 +323,7 @@ impl ChunkSender {
                 return None;
             }
         };
-        Some(tokio::spawn(inherit_context(async move {
+        Some(runtime::spawn(inherit_context(async move {
             remaining.write_remaining().await;
             drop(reservation);
         })))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::pending::{Confirm, Fail, MAX_WRITES_PER_COMMAND};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterLevel, GroupId, ManifestId};
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -89,7 +90,7 @@ impl ChunkSender {
         let batch = confirmations.entry(group).or_default();
         batch.push(manifest);
         if batch.len() == 1 {
-            tokio::spawn(self.clone().send_confirmations(group));
+            runtime::spawn(self.clone().send_confirmations(group));
         }
     }
 

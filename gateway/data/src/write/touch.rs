@@ -8,6 +8,7 @@ use std::time::Duration;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::request_context::PhaseTimer;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GcGrace, GroupId, StorageForm};
 use futures::stream::StreamExt;
 use tokio::task::JoinHandle;
@@ -125,7 +126,7 @@ impl ChunkSender {
     pub(crate) fn spawn_touch<'a>(&self, chunks: impl Iterator<Item = &'a WrittenChunk>) -> JoinHandle<()> {
         let writer = self.clone();
         let chunks: Vec<TouchTarget> = chunks.map(WrittenChunk::to_touch_target).collect();
-        tokio::spawn(async move { writer.touch_likely_pieces(&chunks).await })
+        runtime::spawn(async move { writer.touch_likely_pieces(&chunks).await })
     }
 
     /// Touches the pieces of `chunks` on the disks that probably have them.

@@ -8,6 +8,7 @@ use cairn_gateway_core::users::CachedAccessKey;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_base::types::UserId;
+use futures::future::BoxFuture;
 
 use super::session::{KeyInstance, SessionIdentity, SessionIssuer, StsSession, short_digest};
 
@@ -17,22 +18,30 @@ use super::session::{KeyInstance, SessionIdentity, SessionIssuer, StsSession, sh
 /// # Errors
 /// `InvalidAccessKeyId` if the access key does not exist, or if the session's role, one of its policies, or the access
 /// key or identity provider that it came from has been removed; `InvalidToken`, `ExpiredToken`, `ServiceUnavailable`.
-pub async fn resolve_signer(signer: &SignerCredentials, gateway: &Gateway) -> Result<Arc<CachedAccessKey>, S3Error> {
-    let unknown = || unknown_key_error(signer);
-    let Some(session) = unseal_signer_session(signer, gateway)? else {
-        return gateway.find_access_key(&signer.access_key).await?.ok_or_else(unknown);
-    };
-    let issuer_identity = Box::pin(resolve_issuer(gateway, &session.by, Some(&session))).await?.ok_or_else(unknown)?;
-    let caller = Box::pin(resolve_session_identity(gateway, &session, &issuer_identity)).await?.ok_or_else(unknown)?;
-    let mut caller = caller.with_tags(&session.extras.tags.all);
-    let inline = session.policy.as_deref();
-    let arns = &session.extras.policy_arns;
-    // A federated user without session policies gets none of the issuing user's permissions.
-    if inline.is_some() || !arns.is_empty() || caller.is_federated() {
-        let managed = Box::pin(gateway.users().find_all_policies_or_refresh(arns)).await?.ok_or_else(unknown)?;
-        caller = caller.with_rights(caller.rights().restricted_by_policies(inline, managed, &signer.access_key));
-    }
-    Ok(Arc::new(CachedAccessKey::for_session(caller.into(), session.secret_key, session.expires_ms)))
+#[inline(never)]
+pub fn resolve_signer<'a>(
+    signer: &'a SignerCredentials,
+    gateway: &'a Gateway,
+) -> BoxFuture<'a, Result<Arc<CachedAccessKey>, S3Error>> {
+    Box::pin(async move {
+        let unknown = || unknown_key_error(signer);
+        let Some(session) = unseal_signer_session(signer, gateway)? else {
+            return gateway.find_access_key(&signer.access_key).await?.ok_or_else(unknown);
+        };
+        let issuer_identity =
+            Box::pin(resolve_issuer(gateway, &session.by, Some(&session))).await?.ok_or_else(unknown)?;
+        let caller =
+            Box::pin(resolve_session_identity(gateway, &session, &issuer_identity)).await?.ok_or_else(unknown)?;
+        let mut caller = caller.with_tags(&session.extras.tags.all);
+        let inline = session.policy.as_deref();
+        let arns = &session.extras.policy_arns;
+        // A federated user without session policies gets none of the issuing user's permissions.
+        if inline.is_some() || !arns.is_empty() || caller.is_federated() {
+            let managed = Box::pin(gateway.users().find_all_policies_or_refresh(arns)).await?.ok_or_else(unknown)?;
+            caller = caller.with_rights(caller.rights().restricted_by_policies(inline, managed, &signer.access_key));
+        }
+        Ok(Arc::new(CachedAccessKey::for_session(caller.into(), session.secret_key, session.expires_ms)))
+    })
 }
 
 /// Begins a session for `caller`, who signed with `signer`. The new session ends when the signer's access key is

@@ -10,6 +10,7 @@ use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, StorageForm};
 use cairn_storage_erasure::verify::verify_pieces;
+use futures::future::BoxFuture;
 use futures::future::join_all;
 
 #[cfg(test)]
@@ -43,59 +44,65 @@ pub async fn locate_pieces(client: &Client, map: &ClusterMap, chunks: &[ChunkId]
 }
 
 /// Like [`locate_pieces`], under exactly this map. A conversion can hide a chunk from it.
-pub async fn locate_pieces_once(
-    client: &Client,
-    map: &ClusterMap,
-    chunks: &[ChunkId],
+#[inline(never)]
+pub fn locate_pieces_once<'a>(
+    client: &'a Client,
+    map: &'a ClusterMap,
+    chunks: &'a [ChunkId],
     verify: bool,
-) -> Vec<ChunkPieces> {
-    let member_disks: Vec<DiskId> =
-        map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id).collect();
-    let member_set: HashSet<DiskId> = member_disks.iter().copied().collect();
-    let assignments: Vec<Vec<(DiskId, ChunkId)>> = chunks.iter().map(|chunk| assigned_pieces(map, *chunk)).collect();
-    // An object may list a chunk several times.
-    let lookups: HashSet<_> =
-        assignments.iter().flatten().copied().filter(|(disk, _)| member_set.contains(disk)).collect();
-    let mut bad_blocks = HashMap::new();
-    let states = fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await;
-    let piece = |&(disk, id): &(DiskId, ChunkId)| ProbedPiece {
-        disk,
-        id,
-        state: states.get(&(disk, id)).copied().unwrap_or(PieceState::Missing),
-    };
-    let pieces: Vec<Vec<ProbedPiece>> =
-        assignments.iter().map(|assignments| assignments.iter().map(piece).collect()).collect();
-    let evaluate = |index: usize, other: &[ProbedPiece], bad_blocks: &BadBlocks| {
-        ChunkPieces::new(
-            chunks[index],
-            &pieces[index],
-            other,
-            bad_blocks.get(&chunks[index]).cloned().unwrap_or_default(),
-        )
-    };
-    let mut located: Vec<ChunkPieces> = (0..chunks.len()).map(|index| evaluate(index, &[], &bad_blocks)).collect();
+) -> BoxFuture<'a, Vec<ChunkPieces>> {
+    Box::pin(async move {
+        let member_disks: Vec<DiskId> =
+            map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id).collect();
+        let member_set: HashSet<DiskId> = member_disks.iter().copied().collect();
+        let assignments: Vec<Vec<(DiskId, ChunkId)>> =
+            chunks.iter().map(|chunk| assigned_pieces(map, *chunk)).collect();
+        // An object may list a chunk several times.
+        let lookups: HashSet<_> =
+            assignments.iter().flatten().copied().filter(|(disk, _)| member_set.contains(disk)).collect();
+        let mut bad_blocks = HashMap::new();
+        let states = fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await;
+        let piece = |&(disk, id): &(DiskId, ChunkId)| ProbedPiece {
+            disk,
+            id,
+            state: states.get(&(disk, id)).copied().unwrap_or(PieceState::Missing),
+        };
+        let pieces: Vec<Vec<ProbedPiece>> =
+            assignments.iter().map(|assignments| assignments.iter().map(piece).collect()).collect();
+        let evaluate = |index: usize, other: &[ProbedPiece], bad_blocks: &BadBlocks| {
+            ChunkPieces::new(
+                chunks[index],
+                &pieces[index],
+                other,
+                bad_blocks.get(&chunks[index]).cloned().unwrap_or_default(),
+            )
+        };
+        let mut located: Vec<ChunkPieces> = (0..chunks.len()).map(|index| evaluate(index, &[], &bad_blocks)).collect();
 
-    let unreadable: Vec<usize> = (0..chunks.len()).filter(|index| !located[*index].is_readable()).collect();
-    let per_chunk = assignments.iter().map(Vec::len).max().unwrap_or(0) * member_disks.len();
-    for batch in unreadable.chunks((PIECES_PER_SEARCH / per_chunk.max(1)).max(1)) {
-        let mut lookups = HashSet::new();
-        for index in batch {
-            for id in assignments[*index].iter().map(|(_, id)| *id).chain([chunks[*index]]) {
-                lookups.extend(member_disks.iter().map(|disk| (*disk, id)).filter(|place| !states.contains_key(place)));
+        let unreadable: Vec<usize> = (0..chunks.len()).filter(|index| !located[*index].is_readable()).collect();
+        let per_chunk = assignments.iter().map(Vec::len).max().unwrap_or(0) * member_disks.len();
+        for batch in unreadable.chunks((PIECES_PER_SEARCH / per_chunk.max(1)).max(1)) {
+            let mut lookups = HashSet::new();
+            for index in batch {
+                for id in assignments[*index].iter().map(|(_, id)| *id).chain([chunks[*index]]) {
+                    lookups.extend(
+                        member_disks.iter().map(|disk| (*disk, id)).filter(|place| !states.contains_key(place)),
+                    );
+                }
+            }
+            let mut others: HashMap<ChunkId, Vec<ProbedPiece>> = HashMap::new();
+            for ((disk, id), state) in
+                fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await
+            {
+                others.entry(id.chunk_id()).or_default().push(ProbedPiece { disk, id, state });
+            }
+            others.values_mut().for_each(|pieces| pieces.sort_unstable_by_key(|piece| (piece.id, piece.disk)));
+            for index in batch {
+                located[*index] = evaluate(*index, others.get(&chunks[*index]).map_or(&[], Vec::as_slice), &bad_blocks);
             }
         }
-        let mut others: HashMap<ChunkId, Vec<ProbedPiece>> = HashMap::new();
-        for ((disk, id), state) in
-            fetch_states_and_bad_blocks(client, lookups.into_iter().collect(), verify, &mut bad_blocks).await
-        {
-            others.entry(id.chunk_id()).or_default().push(ProbedPiece { disk, id, state });
-        }
-        others.values_mut().for_each(|pieces| pieces.sort_unstable_by_key(|piece| (piece.id, piece.disk)));
-        for index in batch {
-            located[*index] = evaluate(*index, others.get(&chunks[*index]).map_or(&[], Vec::as_slice), &bad_blocks);
-        }
-    }
-    located
+        located
+    })
 }
 
 /// Returns the pieces that a chunk has in each current or retiring form, with their assigned disks. The chunk's length,

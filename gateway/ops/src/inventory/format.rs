@@ -1,19 +1,15 @@
 //! File formats of inventory reports: CSV with gzip, or Parquet with Snappy. No I/O.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::format_iso_8601;
 use flate2::write::GzEncoder;
-use parquet::basic::Compression;
-use parquet::data_type::{BoolType, ByteArrayType, DataType, Int64Type};
-use parquet::errors::ParquetError;
-use parquet::file::properties::WriterProperties;
-use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
-use parquet::schema::parser::parse_message_type;
 
 use super::columns::{CellExtractor, InventoryColumn, InventoryRow};
+use super::parquet::{CellValue, ColumnType, ParquetWriter};
+
+const PARQUET_SCHEMA_NAME: &str = "s3.inventory";
 
 #[derive(Clone, Copy)]
 pub enum InventoryFormat {
@@ -45,7 +41,8 @@ impl InventoryFormat {
         match self {
             Self::Csv => columns.iter().map(|column| column.name).collect::<Vec<_>>().join(", "),
             Self::Parquet => {
-                format!("message s3.inventory {{ {}}}", columns.iter().map(parquet_field).collect::<String>())
+                let fields: String = columns.iter().map(|column| parquet_field_declaration(column)).collect();
+                format!("message {PARQUET_SCHEMA_NAME} {{ {fields}}}")
             }
         }
     }
@@ -54,7 +51,7 @@ impl InventoryFormat {
     pub fn encode_rows(self, columns: &[&InventoryColumn], rows: &[InventoryRow]) -> io::Result<Vec<u8>> {
         match self {
             Self::Csv => encode_csv(columns, rows),
-            Self::Parquet => encode_parquet(columns, rows).map_err(io::Error::other),
+            Self::Parquet => encode_parquet(columns, rows),
         }
     }
 }
@@ -79,13 +76,18 @@ fn encode_csv(columns: &[&InventoryColumn], rows: &[InventoryRow]) -> io::Result
     file.finish()
 }
 
-/// Returns a column's Parquet field declaration, named in snake case: `ETag` becomes `e_tag`.
-fn parquet_field(column: &&InventoryColumn) -> String {
+/// Returns a column's name in snake case: `ETag` becomes `e_tag`.
+fn parquet_field_name(column: &InventoryColumn) -> String {
     let mut name = String::new();
     for letter in column.name.chars() {
         name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
         name.push(letter.to_ascii_lowercase());
     }
+    name
+}
+
+fn parquet_field_declaration(column: &InventoryColumn) -> String {
+    let name = parquet_field_name(column);
     match column.extractor {
         CellExtractor::Text(_) => format!("optional binary {name} (UTF8); "),
         CellExtractor::Flag(_) => format!("optional boolean {name}; "),
@@ -94,35 +96,24 @@ fn parquet_field(column: &&InventoryColumn) -> String {
     }
 }
 
-fn encode_parquet(columns: &[&InventoryColumn], rows: &[InventoryRow]) -> Result<Vec<u8>, ParquetError> {
-    let schema = parse_message_type(&InventoryFormat::Parquet.file_schema(columns))?;
-    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-    let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties))?;
-    let mut group = file.next_row_group()?;
+fn encode_parquet(columns: &[&InventoryColumn], rows: &[InventoryRow]) -> io::Result<Vec<u8>> {
+    let mut file = ParquetWriter::new(rows.len());
     for column in columns {
-        let Some(writer) = group.next_column()? else { break };
-        match column.extractor {
-            CellExtractor::Text(extract) => {
-                write_parquet_column::<ByteArrayType>(writer, rows, &|row| Some(extract(row)?.into_bytes().into()))?
-            }
-            CellExtractor::Flag(extract) => write_parquet_column::<BoolType>(writer, rows, &extract)?,
+        let column_type = match column.extractor {
+            CellExtractor::Text(_) => ColumnType::Text,
+            CellExtractor::Flag(_) => ColumnType::Boolean,
+            CellExtractor::Number(_) => ColumnType::Int64,
+            CellExtractor::Time(_) => ColumnType::TimestampMillis,
+        };
+        let extract_cell = |row| match column.extractor {
+            CellExtractor::Text(extract) => extract(row).map(CellValue::Text),
+            CellExtractor::Flag(extract) => extract(row).map(CellValue::Boolean),
             CellExtractor::Number(extract) | CellExtractor::Time(extract) => {
-                write_parquet_column::<Int64Type>(writer, rows, &|row| extract(row)?.try_into().ok())?
+                extract(row)?.try_into().ok().map(CellValue::Int64)
             }
-        }
+        };
+        let cells: Vec<_> = rows.iter().map(extract_cell).collect();
+        file.write_column(parquet_field_name(column), column_type, &cells)?;
     }
-    group.close()?;
-    file.into_inner()
-}
-
-fn write_parquet_column<T: DataType>(
-    mut writer: SerializedColumnWriter<'_>,
-    rows: &[InventoryRow],
-    extract: &dyn Fn(&InventoryRow) -> Option<T::T>,
-) -> Result<(), ParquetError> {
-    let cells: Vec<_> = rows.iter().map(extract).collect();
-    let definition_levels: Vec<i16> = cells.iter().map(|cell| cell.is_some().into()).collect();
-    let values: Vec<_> = cells.into_iter().flatten().collect();
-    writer.typed::<T>().write_batch(&values, Some(&definition_levels), None)?;
-    writer.close()
+    file.finish(PARQUET_SCHEMA_NAME)
 }

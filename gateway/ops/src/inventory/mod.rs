@@ -6,6 +6,7 @@
 
 mod columns;
 mod format;
+mod parquet;
 mod report;
 mod schedule;
 

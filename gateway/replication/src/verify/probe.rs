@@ -18,6 +18,7 @@ use cairn_storage_api::meta::replication::{
     ReplicationAudit, ReplicationCommand, ReplicationDestination, ReplicationStatus,
 };
 use cairn_storage_api::meta::{Command, queries};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId};
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
@@ -119,7 +120,7 @@ impl TargetProbes {
         let (state_sender, state) = watch::channel(previous.clone());
         let kind = self.kind;
         let was_emptied = previous == DestinationState::Emptied;
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let store = &link.store;
             let outcome = match kind {
                 ProbeKind::Contents => {

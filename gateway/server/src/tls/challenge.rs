@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_base::descriptors;
+use cairn_storage_base::runtime;
 use http::{Response, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -84,7 +85,7 @@ impl AcmeChallenges {
                 .keep_alive(false)
                 .max_buf_size(MAX_HEAD_BYTES)
                 .serve_connection(TokioIo::new(stream), service);
-            let task = tokio::spawn(timeout(CONNECTION_TIMEOUT, connection));
+            let task = runtime::spawn(timeout(CONNECTION_TIMEOUT, connection));
             overflow
                 .push_evicting_oldest(task.abort_handle(), descriptors::installed_limits().auxiliary_connections)
                 .await;

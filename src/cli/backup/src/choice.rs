@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use bytesize::ByteSize;
 use cairn_cli_common::{confirm, errln};
 use cairn_storage_meta::archive::frame_has_objects;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::repository::{BackupIndex, PARALLEL_REQUESTS, Repository, RepositoryFault};
@@ -24,40 +25,48 @@ struct BackupCandidate {
 /// # Errors
 /// There is no such backup, or the user chose none. Without a user: the newest backup has no objects, and that of
 /// another cluster may have some.
-pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_interactive: bool) -> Result<BackupIndex> {
-    let selected = repository.read_index_or_newest(name).await?;
-    if name.is_some() {
-        return Ok(selected);
-    }
-    let indexes = read_newest_index_per_cluster(repository, &selected).await?;
-    if indexes.len() == 1 {
-        return Ok(selected);
-    }
-    let mut candidates = Vec::new();
-    for index in indexes {
-        let is_empty = match fetch_has_no_objects(repository, &index).await {
-            Err(error) if error.is::<RepositoryFault>() => None,
-            result => Some(result?),
-        };
-        candidates.push(BackupCandidate { index, is_empty });
-    }
-    print_candidates(repository, &candidates);
-    if is_interactive {
-        return prompt_for_backup(candidates).await;
-    }
-    if let Some(BackupCandidate { index, .. }) = candidates.iter().find(|candidate| candidate.is_empty != Some(true))
-        && index.name != selected.name
-    {
-        bail!(
-            "the newest backup has no objects, as when a server has started on empty disks. Pass `--backup {}` for the \
+#[inline(never)]
+pub fn choose_backup<'a>(
+    repository: &'a Repository,
+    name: Option<&'a str>,
+    is_interactive: bool,
+) -> BoxFuture<'a, Result<BackupIndex>> {
+    Box::pin(async move {
+        let selected = repository.read_index_or_newest(name).await?;
+        if name.is_some() {
+            return Ok(selected);
+        }
+        let indexes = read_newest_index_per_cluster(repository, &selected).await?;
+        if indexes.len() == 1 {
+            return Ok(selected);
+        }
+        let mut candidates = Vec::new();
+        for index in indexes {
+            let is_empty = match fetch_has_no_objects(repository, &index).await {
+                Err(error) if error.is::<RepositoryFault>() => None,
+                result => Some(result?),
+            };
+            candidates.push(BackupCandidate { index, is_empty });
+        }
+        print_candidates(repository, &candidates);
+        if is_interactive {
+            return prompt_for_backup(candidates).await;
+        }
+        if let Some(BackupCandidate { index, .. }) =
+            candidates.iter().find(|candidate| candidate.is_empty != Some(true))
+            && index.name != selected.name
+        {
+            bail!(
+                "the newest backup has no objects, as when a server has started on empty disks. Pass `--backup {}` for the \
              data of cluster {}, or `--backup {}` for the empty one",
-            index.name,
-            index.cluster,
-            selected.name
-        );
-    }
-    errln!("Using the newest, {}. Choose another with `--backup NAME`.", selected.name);
-    Ok(selected)
+                index.name,
+                index.cluster,
+                selected.name
+            );
+        }
+        errln!("Using the newest, {}. Choose another with `--backup NAME`.", selected.name);
+        Ok(selected)
+    })
 }
 
 /// Returns one backup for each cluster, newest first. An unreadable older index does not prevent a restore.

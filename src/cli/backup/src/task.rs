@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
 use cairn_storage_base::backoff::{Backoff, with_jitter};
+use cairn_storage_base::runtime;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
@@ -51,5 +52,5 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + 
 
 /// Runs `work` as a task of its own, so that it can use another core. Dropping the future cancels it.
 pub async fn run_as_task(work: BoxFuture<'static, Result<()>>) -> Result<()> {
-    AbortOnDropHandle::new(tokio::spawn(work)).await.context("a background task failed")?
+    AbortOnDropHandle::new(runtime::spawn(work)).await.context("a background task failed")?
 }

@@ -62,7 +62,7 @@ pub struct Crc64(u64);
 
 impl Crc64 {
     pub fn compute(bytes: &[u8]) -> Self {
-        Self(crc_fast::crc64_nvme(bytes))
+        Self(cairn_storage_digest::compute_crc(CrcAlgorithm::Crc64Nvme, bytes))
     }
 
     /// Combines two CRCs: returns the CRC of the data that `self` covers, followed by `len` bytes whose CRC is `next`.

@@ -1,7 +1,6 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use cairn_cli_client_arguments::{PatternArgs, limits};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::alias::{EndpointAlias, EndpointAliases};
@@ -12,6 +11,8 @@ use super::listing::{EntryPair, EntryStream, join_listings};
 use super::names::NameCipher;
 use super::place::{ParsedPath, parse_path_argument};
 use super::{download, local, output, pipe, upload};
+use crate::arguments::PatternArgs;
+use crate::limits;
 
 #[test]
 fn a_path_is_remote_by_its_scheme_or_its_alias() {

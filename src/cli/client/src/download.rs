@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -50,7 +51,7 @@ pub async fn stream_object(
     let etag = head.etag.clone();
     let range_bodies = stream::iter(split_into_ranges(start..head.size, session.options.part_size))
         .map(move |range| {
-            AbortOnDropHandle::new(tokio::spawn(fetch_range_with_retries(object.clone(), etag.clone(), range)))
+            AbortOnDropHandle::new(runtime::spawn(fetch_range_with_retries(object.clone(), etag.clone(), range)))
         })
         .buffered(session.parallelism())
         .map(|join_result| join_result?)

@@ -17,10 +17,10 @@ use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
-use cairn_cli_client_arguments::DecryptionArgs;
 use cairn_storage_base::text_file::{self, TextFile};
 use parking_lot::Mutex;
 
+use crate::arguments::DecryptionArgs;
 use crate::pipe::{self, ByteChunkStream};
 
 /// The user metadata that marks an object as encrypted; its value is `age`.

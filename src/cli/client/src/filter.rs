@@ -3,9 +3,9 @@
 use std::time::SystemTime;
 
 use anyhow::Result;
-use cairn_cli_client_arguments::{AgeAndSizeBounds, PatternArgs};
 use globset::{GlobBuilder, GlobMatcher};
 
+use crate::arguments::{AgeAndSizeBounds, PatternArgs};
 use crate::entry::{ListedEntry, ListedEntryKind};
 
 /// A compiled glob pattern, in which `*` stops at a slash and `**` does not.

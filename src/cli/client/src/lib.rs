@@ -2,6 +2,7 @@
 //! `transfer` moves one object, and only `s3` uses the SDK.
 
 mod alias;
+mod arguments;
 mod checksum;
 mod commands;
 mod download;
@@ -10,6 +11,7 @@ mod entry;
 mod environment;
 mod error;
 mod filter;
+mod limits;
 mod listing;
 mod local;
 mod names;
@@ -23,19 +25,19 @@ mod upload;
 mod watch;
 
 use anyhow::Result;
-use cairn_cli_client_arguments::{AliasCommand, ClientOptions, WithClientOptions};
 use cairn_cli_common::shutdown::ShutdownSignal;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 
+pub use self::arguments::ClientCommand;
+use self::arguments::{AliasCommand, ClientOptions, WithClientOptions};
 use self::commands::copy::CopyVerb;
 use self::commands::{buckets, copy, inspect, mirror, rm, share, sync, undo};
 use self::output::status;
 pub use self::output::{ClientOutput, OutputMode};
 pub use self::s3::load_profile_keys;
 use self::session::ClientSession;
-pub use cairn_cli_client_arguments::ClientCommand;
 
 /// Runs a command, reports its errors, and returns the exit status.
 pub fn run(runtime: &Runtime, command: ClientCommand) -> u8 {

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use cairn_cli_client_arguments::ListingKindArgs;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt, future};
 
+use crate::arguments::ListingKindArgs;
 use crate::entry::{ListedEntry, ListedEntryKind, split_folder_and_name};
 use crate::error::NotFoundError;
 use crate::filter::{NameFilter, PathGlob};

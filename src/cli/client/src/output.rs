@@ -12,6 +12,7 @@ use bytesize::ByteSize;
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::shutdown::{self, ShutdownSignal};
 pub use cairn_cli_common::terminal::escape_for_terminal;
+use cairn_storage_base::runtime;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -93,7 +94,7 @@ impl ClientOutput {
     /// Spawns a task that exits the process after a signal if the command's thread is blocked on standard output.
     pub fn spawn_blocked_stdout_watchdog(&self, shutdown: ShutdownSignal) {
         let is_writing = self.is_writing.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             shutdown.wait_until_requested().await;
             loop {
                 tokio::time::sleep(STDOUT_TIMEOUT).await;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_client_arguments::ClientOptions;
 use cairn_cli_common::place::looks_remote;
 
 use crate::alias::{self, EndpointAliases};
+use crate::arguments::ClientOptions;
 use crate::names::NameCipher;
 use crate::output::ClientOutput;
 use crate::place::{ClientPath, ParsedPath, parse_path_argument};

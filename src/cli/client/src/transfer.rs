@@ -12,11 +12,11 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_client_arguments::ClientWriteOptions;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::arguments::ClientWriteOptions;
 use crate::checksum::{ChecksumMismatch, Crc64};
 use crate::encryption::{AgeKeys, ENCRYPTION_METADATA_KEY, PLAIN_SIZE_METADATA_KEY};
 use crate::entry::ListedEntry;

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use cairn_cli_client_arguments::limits::{MAX_PART_SIZE, MAX_PARTS};
 use cairn_storage_base::durable;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
@@ -20,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::checksum::{ChecksumMismatch, ClientChecksum, ClientChecksumAlgorithm, Crc64};
 use crate::download::split_into_ranges;
 use crate::error::has_http_status;
+use crate::limits::{MAX_PART_SIZE, MAX_PARTS};
 use crate::local;
 use crate::pipe::{ByteChunkStream, PartSplitter};
 use crate::s3::{ClientWriteCondition, RemoteHead, RemoteObject, SentPart, WriteAttributes};

@@ -4,7 +4,7 @@ use anyhow::{Context, Error, Result, ensure};
 use bytes::Bytes;
 use cairn_cli_backup::task::{retry_transient, run_as_task};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
-use cairn_gateway_admin_types::call::{AdminCall, RawBody};
+use cairn_gateway_admin_types::call::{AdminCall, RawBody, parse_json_body};
 use cairn_gateway_admin_types::chunks::FsckPage;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::HealthReport;
@@ -27,8 +27,8 @@ pub async fn fetch_fsck_page(
     after: Option<&str>,
     verify: bool,
 ) -> Result<FsckPage> {
-    let request = check.with_optional_query("after", after).with_flag("verify", verify).request;
-    retry_transient(status_for_retry, || endpoint.call_with_long_timeout(request.clone().into())).await
+    let call = check.with_optional_query("after", after).with_flag("verify", verify);
+    retry_transient(status_for_retry, || endpoint.call_with_long_timeout(call.clone())).await
 }
 
 /// Stores a chunk from a task of its own, so that copying the bodies is not limited to one core.
@@ -65,5 +65,6 @@ pub async fn post_restore_request<T: DeserializeOwned>(
     route: impl FnOnce(&RawBody) -> AdminCall<RawBody>,
     request: &impl Serialize,
 ) -> Result<T> {
-    endpoint.call_with_long_timeout(route(&RawBody(wire::encode_request(request)?)).request.into()).await
+    let request = route(&RawBody(wire::encode_request(request)?)).request;
+    endpoint.call_with_long_timeout(AdminCall { request, decode: parse_json_body }).await
 }

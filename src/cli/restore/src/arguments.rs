@@ -218,7 +218,7 @@ impl ObjectRestoreArgs {
 
 impl RestoreArgs {
     pub(crate) async fn choose_backup(&self, repository: &Repository) -> Result<BackupIndex> {
-        Box::pin(choose_backup(repository, self.backup.as_deref(), needs_confirmation(self.objects.yes))).await
+        choose_backup(repository, self.backup.as_deref(), needs_confirmation(self.objects.yes)).await
     }
 
     /// Returns how many chunks to copy concurrently. Each goes to several disks, so one per disk keeps all busy.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 
-use super::thread::spawn_blocking;
+use super::task::spawn_blocking;
 
 /// Threads for work that does not grow with the disks: the tasks of Raft replicas, hashing and name resolution.
 const THREADS_PER_PROCESS: usize = 512;

@@ -10,6 +10,7 @@
 
 mod blocking;
 mod file_system;
+mod task;
 mod thread;
 
 use std::io;
@@ -19,7 +20,8 @@ use std::task::Waker;
 
 pub use self::blocking::{BlockingThreadLimit, chunk_readers_per_disk, index_readers_per_disk, max_blocking_threads};
 pub use self::file_system::{FileSystemCapacity, device_number, file_system_space, simulate_sync};
-pub use self::thread::{Condvar, ThreadHandle, block_on, spawn_blocking, spawn_thread};
+pub use self::task::{BlockingTask, spawn, spawn_blocking};
+pub use self::thread::{Condvar, ThreadHandle, block_on, spawn_thread};
 
 /// The machine of a simulated process.
 pub trait Simulator: Sync {

@@ -7,28 +7,8 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
 
 use super::{SIMULATOR, is_simulated};
-
-/// Runs `work` on Tokio's blocking pool.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    spawn_boxed(Box::new(work))
-}
-
-/// Not generic over the closure, because Tokio's task code is compiled again for each type.
-fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
-    let Some(simulator) = SIMULATOR.get() else { return tokio::task::spawn_blocking(work) };
-    let (sender, result) = oneshot::channel();
-    simulator.spawn_blocking(Box::new(move || drop(sender.send(work()))));
-    tokio::spawn(async move {
-        match result.await {
-            Ok(value) => value,
-            // The simulated process was killed.
-            Err(_) => std::future::pending().await,
-        }
-    })
-}
 
 /// Blocks a thread, never a task, until `future` completes.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {

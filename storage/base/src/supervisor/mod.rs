@@ -28,7 +28,7 @@ use self::faults::TaskFault;
 use self::registry::{STABLE_AFTER, TaskDeclaration, TaskRegistration};
 pub use self::registry::{TaskProblem, task_problems};
 use crate::backoff::Backoff;
-use crate::runtime::{self, ThreadHandle};
+use crate::runtime::{self, ThreadHandle, spawn};
 
 const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The most characters of a panic's message that are reported.
@@ -190,12 +190,6 @@ fn set_thread_busy(is_busy: bool) {
             }
         }
     });
-}
-
-/// Not generic, because Tokio's task code is compiled again for each type of future.
-#[inline(never)]
-fn spawn(task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-    tokio::spawn(task)
 }
 
 fn spawn_thread(

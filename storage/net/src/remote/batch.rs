@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::runtime;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -46,7 +47,7 @@ impl<Q: Send + 'static, A: Send + 'static> QueryBatcher<Q, A> {
         }
         let (reply, response) = oneshot::channel();
         if let Some(batch) = self.join_batch_or_start_new((query, reply)) {
-            tokio::spawn(wait_for_slot_and_send_batch(self.slots.clone(), batch, send));
+            runtime::spawn(wait_for_slot_and_send_batch(self.slots.clone(), batch, send));
         }
         response.await.ok()
     }

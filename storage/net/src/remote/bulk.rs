@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -123,7 +124,7 @@ impl BulkPool {
         let slots = [acquire(&self.node.node_slots)?, acquire(&self.node.process_slots)?];
         let pool = self.clone();
         let origin = Arc::downgrade(origin);
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, origin, slots)).await;
             match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(connection) => pool.return_connection(connection),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
 use futures::future::select_ok;
@@ -247,7 +248,7 @@ impl RequestSender {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Self, TransportError> {
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-        Ok(Self::Http1(Mutex::new(sender), AbortOnDropHandle::new(tokio::spawn(driver))))
+        Ok(Self::Http1(Mutex::new(sender), AbortOnDropHandle::new(runtime::spawn(driver))))
     }
 
     async fn handshake_http2(
@@ -267,7 +268,7 @@ impl RequestSender {
             .await?;
         let connection_lost = CancellationToken::new();
         let report_loss = connection_lost.clone().drop_guard();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             // A node that is stopping closes this connection, but still completes the requests on its others.
             if driver.await.is_ok() {
                 sleep(SHUTDOWN_GRACE_PERIOD).await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::{BufMut, Bytes};
+use cairn_storage_base::runtime;
 use h3::error::{Code, StreamError};
 use http::{Request, Response, header};
 use hyper::body::Body as _;
@@ -45,7 +46,7 @@ impl QuicEndpoints {
         let built = builder.build(h3_quinn::Connection::new(connection.clone())).await;
         let (mut driver, requests) =
             built.map_err(|error| connection.close_reason().map_or(error.into(), TransportError::from))?;
-        tokio::spawn(async move { driver.wait_idle().await });
+        runtime::spawn(async move { driver.wait_idle().await });
         Ok(Http3Sender { requests, connection })
     }
 

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::DiskId;
 use cairn_storage_base::{descriptors, memory};
 use futures::FutureExt;
@@ -109,7 +110,7 @@ impl RpcConnectionPool {
         if let Some(connection) = idle {
             return Ok(ConnectionLease { connection, kind: LeaseKind::Exclusive { state, address } });
         }
-        let opening = tokio::spawn(async move {
+        let opening = runtime::spawn(async move {
             let connection = connector.open(&address).await?;
             Ok(ConnectionLease { connection, kind: LeaseKind::Exclusive { state, address } })
         });
@@ -131,7 +132,7 @@ impl RpcConnectionPool {
             let connector = self.connector.clone();
             let address = address.to_owned();
             let connection = async move { connector.open(&address).await }.boxed().shared();
-            tokio::spawn(connection.clone());
+            runtime::spawn(connection.clone());
             let bulk = BulkPool::new(self.connector.clone(), node.clone());
             let streams = Arc::new(Semaphore::new(MAX_STREAMS as usize));
             MultiplexedLane { connection, streams, bulk, last_used: Instant::now() }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
 use cairn_storage_api::client::DiskService;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -46,7 +47,8 @@ impl StoredChunk {
         }
         let unsent = Arc::new(Mutex::new(UnsentRange { range, buffers: buffers.into_iter(), reservation }));
         // A task, because the body is not polled while its receiver is stalled.
-        let monitor = AbortOnDropHandle::new(tokio::spawn(free_buffers_when_slow(self.budget.clone(), unsent.clone())));
+        let monitor =
+            AbortOnDropHandle::new(runtime::spawn(free_buffers_when_slow(self.budget.clone(), unsent.clone())));
         Ok(Body::new(LongRangeBody { chunk: self, unsent, reading: None, _monitor: monitor }))
     }
 

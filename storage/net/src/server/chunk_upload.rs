@@ -12,6 +12,7 @@ use cairn_storage_api::client::chunk_page_offset;
 use cairn_storage_base::buffer::{BUFFER_LEN, ChunkAssembler};
 use cairn_storage_base::direct::ALIGNMENT;
 use cairn_storage_base::incremental_budget::IncrementalReservation;
+use cairn_storage_base::runtime;
 use cairn_storage_base::shard::PieceVerifier;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use http_body_util::BodyExt;
@@ -44,7 +45,7 @@ impl UploadReservation {
         let Some(first) = data.first_mut().filter(|_| is_long) else { return Some(self) };
         let (alive, dropped) = oneshot::channel();
         *first = Bytes::from_owner(DropNotifyingBytes { bytes: std::mem::take(first), _alive: alive });
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let _ = timeout(MAX_CHARGE_TIME, dropped).await;
             drop(self);
         });

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use cairn_storage_api::cluster::StartError;
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use cairn_storage_base::{descriptors, memory};
@@ -194,7 +195,7 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
                     connection_peer.clone(),
                     graceful.watcher(),
                 );
-                let task = tokio::spawn(async move {
+                let task = runtime::spawn(async move {
                     // A peer that disconnects is not worth logging.
                     let _ = timeout(protocol::MAX_CONNECTION_AGE, served).await;
                     drop(slot);

@@ -48,7 +48,7 @@ pub async fn run_replica_placement(context: Arc<NodeContext>) {
             last_inputs = inputs;
             for disk in disks {
                 // A hung disk must not hold up the others, and starting a replica cannot be cancelled.
-                let task = tokio::spawn(reconcile_disk_replicas(state.clone(), disk.clone(), map.clone()));
+                let task = runtime::spawn(reconcile_disk_replicas(state.clone(), disk.clone(), map.clone()));
                 let Some(result) = disk.stop.run_until_cancelled(task).await else { continue };
                 let result = result.unwrap_or_else(|error| match error.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),

@@ -81,7 +81,7 @@ fn parse_record(block: &[u8], at: usize) -> Option<([u8; 4], &[u8])> {
 }
 
 fn crc(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+    cairn_storage_digest::crc32c(bytes)
 }
 
 fn mask_crc(crc: u32) -> [u8; 4] {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, StoreError};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -240,7 +241,7 @@ impl Replica {
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
             let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
             others.sort_by_key(|voter| *voter != successor);
-            tokio::spawn(retry_leadership_transfer(self.raft.clone(), term, others));
+            runtime::spawn(retry_leadership_transfer(self.raft.clone(), term, others));
             let mut polls = 0;
             while self.term_if_leader().is_some() && polls < 50 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -259,7 +260,7 @@ impl Replica {
         // Spawned so that the shutdown is never cancelled halfway. openraft would lose its task's result, and panic in
         // any later caller, such as a leader that has sent it entries.
         let raft = self.raft.clone();
-        let shutdown = tokio::spawn(async move { raft.shutdown().await });
+        let shutdown = runtime::spawn(async move { raft.shutdown().await });
         match tokio::time::timeout(STOP_TIMEOUT, shutdown).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(error)) | Err(error)) => {

@@ -155,6 +155,11 @@ def test_one_of_two_gateways_reports_what_the_bucket_holds(store, tmp_path):  # 
     (tmp_path / "rows.parquet").write_bytes(data)
     table = duckdb.read_parquet(str(tmp_path / "rows.parquet"))
     assert len(table.filter("is_delete_marker and size is null")) == 999
+    # Readers skip files by these statistics.
+    statistics = "select stats_min_value, stats_max_value, stats_null_count from parquet_metadata(?) where path_in_schema = ?"
+    for column in ["key", "size", "is_latest"]:
+        expected = table.aggregate(f"min({column})::text, max({column})::text, count(*) - count({column})").fetchall()
+        assert duckdb.execute(statistics, [str(tmp_path / "rows.parquet"), column]).fetchall() == expected
     columns = "key, version_id, is_latest, size, e_tag, epoch_ms(last_modified_date) // 1000"
     assert table.filter("not is_delete_marker").select(columns).fetchall() == [
         (one["Key"], one["VersionId"], one["IsLatest"], one["Size"], one["ETag"][1:-1], int(one["LastModified"].timestamp()))

@@ -111,9 +111,7 @@ impl<'a> RestoringBucket<'a> {
                     Err(Rejection::ShareExceeded(objects, bytes)) => UsageAmount { objects, bytes },
                     result => return Ok(result),
                 };
-            if !Box::pin(shares::enlarge_share_unless_exhausted(self.client, owner, group, growth, attempt == 0))
-                .await?
-            {
+            if !shares::enlarge_share_unless_exhausted(self.client, owner, group, growth, attempt == 0).await? {
                 return Ok(Err(Rejection::QuotaExceeded));
             }
         }

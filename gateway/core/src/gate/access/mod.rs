@@ -324,7 +324,7 @@ impl BucketAccess {
     /// Reloads the bucket's settings and reauthorizes the request, after the metadata group reported a different
     /// settings epoch.
     async fn update_settings_and_reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
-        let reloaded = Box::pin(Bucket::load_from_entry_and_cache(&self.gateway, cached.entry.clone())).await?;
+        let reloaded = Bucket::load_from_entry_and_cache(&self.gateway, cached.entry.clone()).await?;
         if reloaded.epoch.is_none() {
             self.resolve_bucket_again(cached).await?;
             return Ok(self.loaded_bucket());

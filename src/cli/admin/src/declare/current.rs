@@ -15,7 +15,6 @@ use cairn_gateway_protocol::xml::{
 use cairn_gateway_remote::{MAX_BUCKETS, error_status, read_bucket_names, s3_error_code};
 use cairn_storage_api::meta::record::{BucketSetting, Quota, Versioning};
 use http::{Method, StatusCode};
-use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use super::client::{RetryingClient, UnsignedRequest};
@@ -70,8 +69,9 @@ pub(super) async fn fetch_current_state(client: &RetryingClient) -> Result<Curre
     Ok(current)
 }
 
-pub(crate) async fn call_api<R: DeserializeOwned>(client: &RetryingClient, request: call::AdminCall<R>) -> Result<R> {
-    call::parse_json_body(&client.send_with_retries(&request.into()).await?)
+pub(crate) async fn call_api<R>(client: &RetryingClient, request: call::AdminCall<R>) -> Result<R> {
+    let decode = request.decode;
+    decode(&client.send_with_retries(&request.into()).await?)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::fsck::{FsckPageRequest, FsckScheduler};
 use cairn_cli_common::{errln, terminal::print_or_exit};
-use cairn_gateway_admin_types::chunks::{AffectedObjects, FindingKind, FsckFinding, FsckPage};
+use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage};
 use cairn_gateway_admin_types::routes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -172,7 +172,7 @@ impl FsckRun<'_> {
             FsckPhase::Disks => routes::fsck_disk(&page.id).with_optional_query("after", after),
         };
         Box::pin(async move {
-            let send = || self.endpoint.call_with_long_timeout::<FsckPage>(call.request.clone().into()).boxed();
+            let send = || self.endpoint.call_with_long_timeout(call.clone()).boxed();
             self.retries.send_with_retries(&send, |check| check.unreachable_copies > Some(0)).await
         })
     }
@@ -185,8 +185,7 @@ impl FsckRun<'_> {
             let first_call = || routes::fsck_objects(&batch.to_vec());
             let mut call = first_call();
             loop {
-                let send =
-                    || self.endpoint.call_with_long_timeout::<AffectedObjects>(call.request.clone().into()).boxed();
+                let send = || self.endpoint.call_with_long_timeout(call.clone()).boxed();
                 let page = self.retries.send_with_retries(&send, |_| false).await?;
                 results.damaged.extend(page.objects);
                 if page.more && batch.len() > 1 {

@@ -10,7 +10,6 @@ use cairn_gateway_admin_types::routes;
 use cairn_gateway_remote::list::BucketLister;
 use cairn_gateway_remote::s3_error_code;
 use http::StatusCode;
-use serde::de::DeserializeOwned;
 
 use super::moment::{MomentArgument, ResolvedMoment};
 
@@ -25,10 +24,10 @@ pub struct BucketHistoryClient<'a> {
 
 impl BucketHistoryClient<'_> {
     /// Sends one step of a long operation, which must be safe to repeat, and retries it after a temporary error.
-    pub async fn call_with_retries<T: DeserializeOwned>(self, call: AdminCall<T>) -> Result<T> {
+    pub async fn call_with_retries<T>(self, call: AdminCall<T>) -> Result<T> {
         let mut delays = RETRY_DELAYS_MS.into_iter();
         loop {
-            match (self.endpoint.call(call.request.clone().into()).await, delays.next()) {
+            match (self.endpoint.call(call.clone()).await, delays.next()) {
                 (Err(error), Some(delay)) if error_status(&error) == Some(StatusCode::SERVICE_UNAVAILABLE) => {
                     tokio::time::sleep(Duration::from_millis(delay)).await;
                 }

@@ -30,7 +30,7 @@ pub(super) async fn run(arguments: &BackupLsArgs) -> Result<()> {
 
 async fn print_contents(repository: &Repository, arguments: &BackupLsArgs) -> Result<()> {
     // A listing is often piped to a pager, which would compete with a prompt for the terminal.
-    let index = Box::pin(choose_backup(repository, arguments.backup.as_deref(), false)).await?;
+    let index = choose_backup(repository, arguments.backup.as_deref(), false).await?;
     print_note_unless_json(arguments, &format!("Backup {} of {}", index.name, index.formatted_time()));
     if arguments.damaged {
         return find_and_print_damage(repository, &index, arguments).await;

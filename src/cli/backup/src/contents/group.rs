@@ -11,6 +11,7 @@ use cairn_storage_api::meta::{TypedQuery, queries};
 use cairn_storage_base::types::{BucketId, GroupId};
 use cairn_storage_meta::archive::{ArchiveGroupReader, MetadataArchive};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use tempfile::TempDir;
 
 use crate::progress::ByteProgress;
@@ -31,34 +32,42 @@ impl UnpackedGroup {
     ///
     /// # Errors
     /// The group's metadata is missing or damaged, or the directory cannot be written.
-    pub async fn unpack_to_temp_dir(repository: &Repository, index: &BackupIndex, group: GroupId) -> Result<Self> {
-        let mut frames = repository.stream_frames(index, group);
-        let total = index.groups.iter().find(|other| other.group == group).map(|group| group.frames.bytes);
-        let runtime = tokio::runtime::Handle::current();
-        let progress = ByteProgress::new("Reading metadata", total);
-        let directory =
-            tempfile::Builder::new().prefix("cairn-restore-").permissions(Permissions::from_mode(0o700)).tempdir();
-        // This future owns the directory, so a signal removes it without waiting for the blocking task.
-        let directory = directory.context("cannot create a temporary directory; set TMPDIR")?;
-        let archive = MetadataArchive::open(directory.path())?;
-        let reader = run_blocking(move || {
-            let mut read_error = None;
-            let frames = std::iter::from_fn(|| runtime.block_on(frames.next())).map(|frame| {
-                let frame = frame.map_err(|error| std::io::Error::other(read_error.insert(error).to_string()))?;
-                progress.add_bytes(frame.len() as u64);
-                Ok(frame.into())
+    #[inline(never)]
+    pub fn unpack_to_temp_dir<'a>(
+        repository: &'a Repository,
+        index: &'a BackupIndex,
+        group: GroupId,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let mut frames = repository.stream_frames(index, group);
+            let total = index.groups.iter().find(|other| other.group == group).map(|group| group.frames.bytes);
+            let runtime = tokio::runtime::Handle::current();
+            let progress = ByteProgress::new("Reading metadata", total);
+            let directory =
+                tempfile::Builder::new().prefix("cairn-restore-").permissions(Permissions::from_mode(0o700)).tempdir();
+            // This future owns the directory, so a signal removes it without waiting for the blocking task.
+            let directory = directory.context("cannot create a temporary directory; set TMPDIR")?;
+            let archive = MetadataArchive::open(directory.path())?;
+            let reader = run_blocking(move || {
+                let mut read_error = None;
+                let frames = std::iter::from_fn(|| runtime.block_on(frames.next())).map(|frame| {
+                    let frame = frame.map_err(|error| std::io::Error::other(read_error.insert(error).to_string()))?;
+                    progress.add_bytes(frame.len() as u64);
+                    Ok(frame.into())
+                });
+                let install_result = archive.install_group(group, frames);
+                if let Some(error) = read_error {
+                    let fault: RepositoryFault = error.downcast()?;
+                    bail!("{fault}; choose another backup with --backup, or repair the repository from a copy");
+                }
+                install_result?;
+                Ok(archive.into_reader(group)?)
             });
-            let install_result = archive.install_group(group, frames);
-            if let Some(error) = read_error {
-                let fault: RepositoryFault = error.downcast()?;
-                bail!("{fault}; choose another backup with --backup, or repair the repository from a copy");
-            }
-            install_result?;
-            Ok(archive.into_reader(group)?)
-        });
-        let reader =
-            reader.await.with_context(|| format!("failed to read metadata group {group} of backup {}", index.name))?;
-        Ok(Self { reader, _directory: directory })
+            let reader = reader
+                .await
+                .with_context(|| format!("failed to read metadata group {group} of backup {}", index.name))?;
+            Ok(Self { reader, _directory: directory })
+        })
     }
 
     /// Evaluates a query on the calling thread, because most take less time than a switch of threads. A loop of

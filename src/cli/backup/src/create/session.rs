@@ -15,6 +15,7 @@ use cairn_gateway_admin_types::routes;
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_api::seal::PortableKey;
 use cairn_storage_api::seal::transport::EphemeralKeyPair;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterLevel, GroupId, ROOT_GROUP};
 use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
@@ -79,7 +80,7 @@ impl BackupSessionClient {
         let id = self.description.id.clone();
         let interval = Duration::from_millis((self.description.lease_ms / RENEWALS_PER_LEASE).max(100));
         // A task of its own is not delayed while `work` sorts.
-        let renewals = AbortOnDropHandle::new(tokio::spawn(async move {
+        let renewals = AbortOnDropHandle::new(runtime::spawn(async move {
             loop {
                 tokio::time::sleep(interval).await;
                 match renew_session(&endpoint, &id).await {
@@ -148,5 +149,5 @@ async fn renew_session(endpoint: &AdminEndpoint, session: &str) -> Result<()> {
 }
 
 async fn fetch_with_retries<R>(endpoint: &AdminEndpoint, call: AdminCall<R>) -> Result<(StatusCode, Bytes)> {
-    retry_transient(error_status, || endpoint.call_raw::<R>(call.request.clone().into())).await
+    retry_transient(error_status, || endpoint.call_raw(call.clone())).await
 }

@@ -6,6 +6,7 @@
 //! time, and a holder stops long before others regard its lock as expired.
 
 use cairn_cli_common::errln;
+use cairn_storage_base::runtime;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -109,7 +110,7 @@ impl Repository {
             Err(error) => return Err(error.context(format!("cannot lock {self}"))),
         }
         let conflict_check = self.reap_locks_and_reject_conflicts(purpose, &held.name, &machine).await;
-        let refresh_task = AbortOnDropHandle::new(tokio::spawn(held.clone().refresh_periodically()));
+        let refresh_task = AbortOnDropHandle::new(runtime::spawn(held.clone().refresh_periodically()));
         let lock = RepositoryLock { held: Some((held, refresh_task)) };
         if let Err(error) = conflict_check {
             lock.release().await;

@@ -3,11 +3,11 @@
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_client_arguments as arguments;
 use cairn_storage_base::text_file;
 use serde_json::json;
 
 use crate::alias::{EndpointAlias, edit_aliases, load_all};
+use crate::arguments;
 use crate::error::NotFoundError;
 use crate::output::ClientOutput;
 use crate::s3;

@@ -1,7 +1,6 @@
 //! `cairn mb` and `cairn rb`: create and remove buckets.
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_client_arguments::{MbArgs, RbArgs};
 use cairn_cli_common::confirm::{format_count, require_typed_yes_async};
 use cairn_gateway_admin_types::routes;
 use futures::{StreamExt, TryStreamExt};
@@ -10,6 +9,7 @@ use serde_json::json;
 use super::preview::{EntrySpool, RemovalPreview};
 use super::recovery::{NextServerSecond, RemovalAttempt, RemovalProtection, history_window};
 use super::remove::{RemovalGuard, remove_and_report_entries};
+use crate::arguments::{MbArgs, RbArgs};
 use crate::entry::{ListedEntry, ListedEntryKind};
 use crate::error::{StoreUnreachable, has_error_code, mentions_snapshots};
 use crate::listing::{EntryStream, SelectionQuery, list_folder};

@@ -4,13 +4,13 @@ use std::cell::OnceCell;
 use std::collections::HashSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_client_arguments::{CatArgs, ClientWriteOptions, CpArgs};
 use cairn_cli_common::confirm::require_typed_yes_async;
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 
 use super::preview::EntryTotals;
 use super::{check_no_overlap, probe_remote_folders_overlap, run_parallel_reporting_errors};
+use crate::arguments::{CatArgs, ClientWriteOptions, CpArgs};
 use crate::filter::NameFilter;
 use crate::listing::{EntrySelection, SelectionQuery, SelectionShape, none_if_empty, select_entries};
 use crate::place::ClientPath;

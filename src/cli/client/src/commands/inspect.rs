@@ -4,10 +4,10 @@ use std::io::IsTerminal;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use cairn_cli_client_arguments::{DuArgs, FindArgs, LsArgs, StatArgs, TreeArgs};
 use futures::{StreamExt, TryStreamExt, future};
 use serde_json::{Value, json};
 
+use crate::arguments::{DuArgs, FindArgs, LsArgs, StatArgs, TreeArgs};
 use crate::entry::{ListedEntry, ListedEntryKind};
 use crate::filter::{NameFilter, is_within_bounds};
 use crate::listing::{EntrySelection, EntryStream, SelectionQuery, list_folder, select_entries};

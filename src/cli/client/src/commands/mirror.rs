@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use cairn_cli_client_arguments::MirrorArgs;
 use cairn_cli_common::confirm::{format_count, prompt_line, require_typed_yes_async};
 use futures::{StreamExt, TryStreamExt, future};
 
 use super::preview::{EntrySpool, RemovalPreview};
 use super::sync::{FolderComparison, TargetOnlyPolicy};
+use crate::arguments::MirrorArgs;
 use crate::error::{StoreErrorResponse, StoreUnreachable};
 use crate::listing::EntryPair;
 use crate::output::escape_for_terminal;

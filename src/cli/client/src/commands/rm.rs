@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use cairn_cli_client_arguments::RmArgs;
 use cairn_cli_common::confirm::{format_count, require_typed_yes_async};
 use futures::{StreamExt, TryStreamExt, future, stream};
 
 use super::preview::RemovalPreview;
 use super::recovery::{RemovalAttempt, RemovalProtection, undo_command_line};
 use super::remove::{RemovalGuard, remove_and_report_entries};
+use crate::arguments::RmArgs;
 use crate::entry::ListedEntry;
 use crate::error::NotFoundError;
 use crate::filter::{NameFilter, PathGlob, is_within_bounds};

@@ -3,13 +3,13 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_client_arguments::limits::MIN_PART_SIZE;
-use cairn_cli_client_arguments::{DecryptionArgs, ShareArgs};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
 use super::run_parallel_reporting_errors;
+use crate::arguments::{DecryptionArgs, ShareArgs};
 use crate::encryption::AgeKeys;
+use crate::limits::MIN_PART_SIZE;
 use crate::listing::{SelectionQuery, select_entries};
 use crate::output::format_time;
 use crate::place::ClientPath;

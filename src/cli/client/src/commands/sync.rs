@@ -8,7 +8,6 @@ use std::cell::{OnceCell, RefCell};
 use std::io::BufWriter;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_client_arguments::{ClientWriteOptions, DiffArgs, FolderPairArgs, SyncArgs};
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
@@ -16,6 +15,7 @@ use serde_json::json;
 use super::preview::EntrySpool;
 use super::remove::{RemovalGuard, remove_and_report_entries};
 use super::{check_no_overlap, run_parallel_reporting_errors};
+use crate::arguments::{ClientWriteOptions, DiffArgs, FolderPairArgs, SyncArgs};
 use crate::checksum::ClientChecksum;
 use crate::entry::ListedEntry;
 use crate::filter::NameFilter;

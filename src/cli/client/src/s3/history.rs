@@ -6,7 +6,6 @@ use cairn_cli_common::endpoint::{AdminEndpoint, ConnectOptions, error_status};
 use cairn_gateway_admin_types::call::AdminCall;
 use cairn_gateway_admin_types::history::HistoryOverview;
 use cairn_gateway_admin_types::routes;
-use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
 use super::{RemoteObject, SdkStore};
@@ -30,7 +29,7 @@ impl SdkStore {
     ///
     /// # Errors
     /// The store is not Cairn, the client is anonymous, or the request fails.
-    pub async fn call_history_api<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R> {
+    pub async fn call_history_api<R>(&self, call: AdminCall<R>) -> Result<R> {
         let api = self.history.as_ref().context("history needs a Cairn endpoint and credentials")?;
         let connect = || async {
             let credentials = api.credentials.provide_credentials().await?;

@@ -11,12 +11,12 @@ use aws_sdk_s3::types::{
     ChecksumAlgorithm, ChecksumMode, ChecksumType, CompletedMultipartUpload, CompletedPart, MetadataDirective,
 };
 use bytes::Bytes;
-use cairn_cli_client_arguments::limits::MAX_PARTS;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{ClientWriteCondition, RemoteHead, RemoteObject, SentPart, WriteAttributes, require_size, require_time};
 use crate::checksum::{ClientChecksum, ClientChecksumAlgorithm, Crc64};
 use crate::error::has_http_status;
+use crate::limits::MAX_PARTS;
 use crate::pipe::PartBuffer;
 
 const URI_ESCAPE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');

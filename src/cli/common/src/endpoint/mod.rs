@@ -20,7 +20,6 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use reqwest::{Client, Url};
-use serde::de::DeserializeOwned;
 
 use self::environment::container_server;
 pub use self::environment::{
@@ -43,6 +42,9 @@ const LONG_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Region to try first if none is configured.
 const DEFAULT_REGION: &str = "us-east-1";
+
+const UNEXPECTED_JSON: &str =
+    "the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?";
 
 /// TLS and timeout options for connecting to an endpoint.
 #[derive(Debug, Clone, Default, Args)]
@@ -166,8 +168,8 @@ impl AdminEndpoint {
     /// # Errors
     /// The environment has no credentials, the endpoint is unreachable or untrusted, the API returns an error, or the
     /// response lacks a required field.
-    pub async fn call<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R> {
-        decode_response(&self.send(call.request, RESPONSE_TIMEOUT).await?.1)
+    pub async fn call<R>(&self, call: AdminCall<R>) -> Result<R> {
+        (call.decode)(&self.send(call.request, RESPONSE_TIMEOUT).await?.1).context(UNEXPECTED_JSON)
     }
 
     /// Returns the flags, each after a space, that a suggested command needs to reach this endpoint and no other.
@@ -185,18 +187,14 @@ impl AdminEndpoint {
     }
 
     /// Like [`Self::call`], with a longer timeout for requests that read chunk copies.
-    pub async fn call_with_long_timeout<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R> {
-        decode_response(&self.send(call.request, LONG_RESPONSE_TIMEOUT).await?.1)
+    pub async fn call_with_long_timeout<R>(&self, call: AdminCall<R>) -> Result<R> {
+        (call.decode)(&self.send(call.request, LONG_RESPONSE_TIMEOUT).await?.1).context(UNEXPECTED_JSON)
     }
 
     /// Like [`Self::call`], and prints the response: with `--json` as the server sent it, and otherwise as `render`.
-    pub async fn call_and_print<R: DeserializeOwned>(
-        &self,
-        call: AdminCall<R>,
-        render: impl FnOnce(&R) -> String,
-    ) -> Result<R> {
+    pub async fn call_and_print<R>(&self, call: AdminCall<R>, render: impl FnOnce(&R) -> String) -> Result<R> {
         let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
-        let response = decode_response(&body)?;
+        let response = (call.decode)(&body).context(UNEXPECTED_JSON)?;
         if self.json {
             print_or_exit(&format!("{}\n", String::from_utf8_lossy(&body)));
         } else {
@@ -286,11 +284,6 @@ impl AdminEndpoint {
             exchange.await.map_err(|error| explain_request_error(error, &self.url, timeout))
         })
     }
-}
-
-fn decode_response<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
-    call::parse_json_body(body)
-        .context("the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?")
 }
 
 /// Returns whether `error` is a timeout while waiting for a response, in which case a retry would take just as long.

@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use cairn_gateway_remote::plan::pair_with_copies;
+use cairn_storage_base::runtime;
 use cairn_storage_base::text_file;
 use futures::TryStreamExt;
 use http::Method;
@@ -101,7 +102,7 @@ impl SignedImportReport {
         // Spawn tasks, so that hashing uses all cores.
         let keys = keys.map_ok(|(key, versions, target_versions)| {
             let pair = pair.clone();
-            async move { anyhow::Ok(tokio::spawn(compare_key(pair, key, versions, target_versions, read_all)).await?) }
+            async move { anyhow::Ok(runtime::spawn(compare_key(pair, key, versions, target_versions, read_all)).await?) }
         });
         let mut keys = pin!(keys.try_buffered(workers));
         while let Some((lines, totals)) = keys.try_next().await? {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_storage_base::runtime::BlockingTask;
 use cairn_storage_base::types::DiskId;
 use cairn_storage_base::{runtime, timer};
 use cairn_storage_raft::{ReclaimProgress, ReclaimUrgency, SpaceLevel};
 use futures::FutureExt;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub use self::cluster::ClusterSpaceCache;
@@ -89,10 +89,10 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
 #[derive(Default)]
 struct DiskSpaceTasks {
     /// The task that measures free space. It is separate from `reclaim_task`, which may take minutes.
-    measure_task: Option<JoinHandle<()>>,
+    measure_task: Option<BlockingTask<()>>,
     /// The task that runs a pass to reclaim metadata space and returns its result and duration, or that turns
     /// compactions on or off and returns `None`.
-    reclaim_task: Option<JoinHandle<Option<(ReclaimProgress, Duration)>>>,
+    reclaim_task: Option<BlockingTask<Option<(ReclaimProgress, Duration)>>>,
     last_pass: Option<LastReclaimPass>,
 }
 
@@ -110,7 +110,7 @@ impl DiskSpaceTasks {
     fn measure_and_reclaim_if_due(&mut self, disk: &LocalDisk, space_level: SpaceLevel, free: u64) {
         let volume = disk.metadata_volume.clone();
         let may_be_exhausted = disk.db.may_be_exhausted(free);
-        if (may_be_exhausted || volume.is_some()) && self.measure_task.as_ref().is_none_or(JoinHandle::is_finished) {
+        if (may_be_exhausted || volume.is_some()) && self.measure_task.as_ref().is_none_or(BlockingTask::is_finished) {
             let db = disk.db.clone();
             self.measure_task = Some(runtime::spawn_blocking(move || {
                 if let Some(volume) = volume {

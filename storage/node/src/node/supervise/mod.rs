@@ -139,7 +139,7 @@ fn start_disk_tasks(context: &Arc<NodeContext>, disk: &Arc<LocalDisk>) {
     let sweep =
         tasks::EARLY_SWEEP.run(inputs, move |(context, store, scan)| repair::run_early_sweep(context, id, store, scan));
     for task in [placement, scrub, sweep] {
-        tokio::spawn(disk.stop.clone().run_until_cancelled_owned(task));
+        runtime::spawn(disk.stop.clone().run_until_cancelled_owned(task));
     }
 }
 
@@ -197,7 +197,7 @@ async fn close_disk(state: &NodeState, disk: Arc<LocalDisk>, why: DiskFailure) {
     state.move_disk_to_absent(&disk, why);
     let replicas = state.replicas.clone();
     // A hung disk also hangs while closing. Its tasks are then abandoned.
-    let closing = tokio::spawn(async move {
+    let closing = runtime::spawn(async move {
         replicas.stop_disk_replicas_and_close(id).await;
         disk.close().await;
     });
@@ -232,7 +232,7 @@ async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &m
                 if context.client.map().disk(disk.id()).is_none_or(|entry| entry.node != state.node_id) {
                     let registration = tasks::REGISTRATION
                         .run(context.clone(), |context| form::register_node_until_success(context, None));
-                    tokio::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
+                    runtime::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
                 }
                 return disk;
             }

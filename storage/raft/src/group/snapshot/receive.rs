@@ -144,7 +144,7 @@ impl Replica {
             .take_if(|incoming| incoming.has_frame_count(transfer, totals.frames))
             .ok_or_else(frames_missing_error)?;
         let raft = self.raft.clone();
-        let task = tokio::spawn(async move {
+        let task = runtime::spawn(async move {
             let received = runtime::spawn_blocking(move || incoming.verify_digest_into_reader(totals.digest)).await;
             let received = received.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let snapshot: Snapshot<SnapshotData> = Snapshot { meta, snapshot: Box::new(received) };

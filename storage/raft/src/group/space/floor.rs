@@ -74,7 +74,7 @@ impl LocalReplicas {
         };
         let Ok(request_guard) = leader.peer_floors.request_lock.clone().try_lock_owned() else { return };
         let registry = self.registry.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let _request_guard = request_guard;
             let voters = leader.voters_that_could_undo(index);
             join_all(voters.into_iter().map(|voter| registry.request_recovery_floor(&leader, voter, floor))).await;

@@ -101,7 +101,7 @@ impl ReplicaRegistry {
         let Some(bytes) = leader.measured_state_bytes() else { return };
         let registry = self.clone();
         let leader = leader.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let _check_guard = check_guard;
             let check = async |(member, disk)| {
                 let reply = registry

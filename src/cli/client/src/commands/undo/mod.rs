@@ -5,11 +5,11 @@ mod period;
 mod versions;
 
 use anyhow::{Context, Result, bail};
-use cairn_cli_client_arguments::UndoArgs;
 
 use self::period::UndoPeriod;
 use self::versions::VersionedUndo;
 use super::recovery::history_window;
+use crate::arguments::UndoArgs;
 use crate::error::NotFoundError;
 use crate::session::ClientSession;
 

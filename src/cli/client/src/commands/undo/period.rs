@@ -3,8 +3,8 @@
 use std::time::SystemTime;
 
 use anyhow::{Result, ensure};
-use cairn_cli_client_arguments::UndoArgs;
 
+use crate::arguments::UndoArgs;
 use crate::s3::RemoteObject;
 
 /// The start of the period, or `None` for all time.

@@ -1,14 +1,12 @@
 //! Arguments of the S3 client commands. Doc comments on these types are the `--help` text and the man pages.
-//!
-//! They have a crate of their own because the parsers that clap derives are large, and need no optimization.
-
-pub mod limits;
 
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueHint};
 use humantime::Duration;
+
+use crate::limits;
 
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
