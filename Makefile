@@ -1,11 +1,13 @@
-# Start with `make run`, `make dev` and `make test`. CONTRIBUTING.md describes the edit loop and the test commands.
+# Start with `make run` and `make test`. CONTRIBUTING.md describes the two builds, the edit loop and the test commands.
 
 # Outside the clone, so that another clone need not compile RocksDB and the dependencies again.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/cairn/target
 export VENV ?= $(HOME)/.cache/cairn/venv
 CAIRN := $(CARGO_TARGET_DIR)/release/cairn
+CAIRN_QUICK := $(CARGO_TARGET_DIR)/quick/release/cairn
 CARGO := scripts/cargo
-CARGO_DEV := scripts/cargo-dev
+CARGO_QUICK := scripts/cargo-quick
+CARGO_DEV := DEV=1 $(CARGO_QUICK)
 DISKS ?= ./data/disk1 ./data/disk2 ./data/disk3
 # Where `make install` puts bin/cairn. rustup has put the default on the PATH, and it needs no root.
 PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
@@ -13,13 +15,22 @@ PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
 BIN := $(patsubst ~/%,$(HOME)/%,$(PREFIX)/bin)
 INSTALL ?= install
 
-.PHONY: run build install floor dev profiling fuzz deb wheel dist book lint
+.PHONY: run quick build install floor dev profiling fuzz deb wheel dist book lint
 .PHONY: test test-integration test-full test-rust test-clients
 .PHONY: deps-build deps-lint deps-faults deps-nextest deps-clients deps-test deps-full old-release
 
-run: build
-	$(CAIRN) server $(DISKS)
+run: quick
+	$(CAIRN_QUICK) server $(DISKS)
 
+# The quick build, for trials and tests.
+quick: deps-build
+	$(CARGO_QUICK) build
+
+# The quick build for the edit loop, which is incremental.
+dev: deps-build
+	$(CARGO_DEV) build
+
+# The release build.
 build: deps-build
 	$(CARGO) build --release --locked
 
@@ -34,10 +45,6 @@ OPTIMIZED := --config profile.release.package.cairn.opt-level=3
 floor: build
 	$(CARGO) build --release --locked $(OPTIMIZED) --example floor
 
-dev: deps-build
-	$(CARGO_DEV) build --workspace
-	@echo "Built $(BINARY_dev) (unoptimized)"
-
 # With line tables, for perf and debuggers: $(CARGO_TARGET_DIR)/profiling/cairn.
 profiling: deps-build
 	$(CARGO) build --profile profiling --locked
@@ -47,11 +54,15 @@ SEED ?= 1
 # TEST selects tests by name. TEST_FLAGS takes options of scripts/test.
 RUN_TESTS = CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) scripts/test --name "$(TEST)" $(TEST_FLAGS)
 
-# Tests that start servers need the optimized binary: under load, the unoptimized one misses their deadlines.
-# Installing comes first, so that sudo does not ask for its password after the build.
-test: deps-build deps-clients build
-	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --suite quick
+# Runs tests with the build of a target: quick, dev or build. BUILD overrides the default of each test target.
+run_tests_with = $(if $(filter dev,$(1)),DEV=1) \
+	$(if $(filter build,$(1)),CAIRN_BINARY=$(CAIRN) $(RUN_TESTS),CAIRN_BINARY=$(CAIRN_QUICK) $(RUN_TESTS) --quick-build)
 
+# Installing comes first, so that sudo does not ask for its password after the build.
+test: deps-build deps-clients $(or $(BUILD),quick)
+	$(call run_tests_with,$(or $(BUILD),quick)) --suite quick
+
+# The other suites need the release build: under their loads, the quick one would miss deadlines.
 test-integration: deps-build deps-faults deps-test deps-nextest build
 	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --suite integration
 
@@ -61,16 +72,14 @@ test-full:
 	needs=$$(scripts/test --list-needs $(IN_AREA)) && $(MAKE) build deps-faults deps-nextest $$needs
 	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --full $(IN_AREA)
 
-# Tests selected by name run against the unoptimized binary, which is quick to rebuild, unless BUILD=build is given.
-BUILD ?= $(if $(TEST),dev,build)
-BINARY_build := $(CAIRN)
-BINARY_dev := $(CARGO_TARGET_DIR)/dev/release/cairn
+# Tests selected by name are part of the edit loop.
+SELECTION_BUILD = $(or $(BUILD),$(if $(TEST),dev,build))
 
-test-rust: $(BUILD) deps-faults deps-nextest
-	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only rust $(if $(TEST)$(filter dev,$(BUILD)),--dev)
+test-rust: $(SELECTION_BUILD) deps-faults deps-nextest
+	$(call run_tests_with,$(SELECTION_BUILD)) --only rust
 
-test-clients: $(BUILD) deps-test
-	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
+test-clients: $(SELECTION_BUILD) deps-test
+	$(call run_tests_with,$(SELECTION_BUILD)) --only clients
 
 # Prints the history of one simulated cluster. SIMULATE takes further options, such as "--time 30m" or "--help".
 .PHONY: simulate planted-faults
@@ -126,7 +135,7 @@ lint: deps-build deps-lint
 	scripts/lint.d/check-features
 	$(VENV)-lint/bin/python scripts/lint.d/check-dependencies
 	$(VENV)-lint/bin/pytest -q -p no:cacheprovider tests/source
-	$(CARGO_DEV) test --quiet --package cairn-source-checks
+	$(if $(filter build,$(BUILD)),$(CARGO) test --release --locked,$(CARGO_DEV) test) --quiet --package cairn-source-checks
 	$(CARGO_DEV) clippy --workspace --all-targets -- -D warnings
 	$(CARGO_DEV) clippy --workspace --test end_to_end -- -D warnings
 

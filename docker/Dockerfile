@@ -38,6 +38,8 @@ RUN mkdir -p /files/bin /files/share/doc/cairn && cd /context \
         printf '#!/bin/sh\necho "This image was built with --target prebuilt, but without ./cairn." >&2\nexit 1\n' \
             >/files/bin/cairn; fi \
     && chmod 755 /files/bin/cairn \
+    && case "$(/files/bin/cairn version 2>/dev/null)" in *"quick build"*) \
+        echo "./cairn is a quick build. Use the release build of 'make build'." >&2; exit 1 ;; esac \
     && find . -maxdepth 1 \( -name LICENSE -o -name THIRD-PARTY-NOTICES \) -exec cp {} /files/share/doc/cairn \;
 
 FROM runtime AS prebuilt

@@ -3,6 +3,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
+mod build_kind;
 mod commands;
 mod directories;
 mod help;
@@ -115,6 +116,9 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         )?)),
         CliCommand::Version => {
             outln!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), ClusterLevel::NEWEST);
+            if let Some(notice) = build_kind::quick_build_notice() {
+                outln!("{notice}");
+            }
             return Ok(0);
         }
         CliCommand::Apply(arguments) => box_command(declare::run_apply(*arguments)),

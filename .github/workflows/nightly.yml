@@ -1,4 +1,5 @@
-# Runs every area of `make test-full` once a day, and the simulation with fresh seeds. tests/areas.ini defines the areas.
+# Runs every area of `make test-full` once a day, `make test` on the quick build, and the simulation with fresh seeds.
+# tests/areas.ini defines the areas.
 name: Nightly
 
 on:
@@ -63,6 +64,22 @@ jobs:
           # The runner's user owns the clone, and the scripts read it as root.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           make test-full AREA="$AREA" TEST_FLAGS=--strict
+
+  # .ci/run uses only the release build.
+  quick-build:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init --volume /dev:/dev
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Test
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          make test TEST_FLAGS=--strict
 
   simulate:
     strategy:

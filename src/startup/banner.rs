@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use cairn_cli_common::confirm;
 
+use crate::build_kind::quick_build_notice;
+
 /// Where and how clients reach a process.
 pub struct BannerEndpoints {
     pub s3: String,
@@ -92,6 +94,7 @@ Paste into a shell:
   curl {curl}--aws-sigv4 aws:amz:{region}:s3 --user \"$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY\" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -X PUT --data-binary 'hello, curl' {endpoint}/my-bucket/curl.txt
 "
     ));
+    lines.extend(quick_build_notice().map(|notice| format!("{notice}\n")));
     lines.join("\n")
 }
 

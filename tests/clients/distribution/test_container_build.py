@@ -72,3 +72,9 @@ def test_the_prebuilt_target_needs_no_source(build, tmp_path):
     write_script(tmp_path / "cairn", "echo prebuilt")
     (tmp_path / "THIRD-PARTY-NOTICES").write_text("notices\n")
     assert build("--target=prebuilt")("cairn; cat /usr/local/share/doc/cairn/*").stdout == "prebuilt\nnotices\n"
+
+
+def test_the_prebuilt_target_refuses_a_quick_build(build, tmp_path):
+    write_script(tmp_path / "cairn", "echo This is a quick build")
+    with pytest.raises(AssertionError, match=r"\./cairn is a quick build"):
+        build("--target=prebuilt")

@@ -22,6 +22,11 @@ def run(*command, env=None, ok=True, timeout=300):
     return done
 
 
+def is_quick_build(binary):
+    """Whether the binary is where `make run` builds it."""
+    return str(binary).endswith("/quick/release/cairn")
+
+
 def require_fuse():
     if not (os.access("/dev/fuse", os.W_OK) and shutil.which("fusermount3")):
         pytest.skip("FUSE is not available")

@@ -16,7 +16,7 @@ import requests
 from conftest import BINARY
 from harness.expect import error
 from harness.ports import free_port
-from harness.tools import eventually, run
+from harness.tools import eventually, is_quick_build, run
 
 MINIO = {"MINIO_ROOT_USER": "admin@example.org", "MINIO_ROOT_PASSWORD": "it's a $ecret"}
 CAIRN = {"CAIRN_ROOT_ACCESS_KEY": "cairn-root", "CAIRN_ROOT_SECRET_KEY": "cairn-secret"}
@@ -249,4 +249,6 @@ def test_a_first_start_logs_only_that_its_disks_share_a_file_system(empty_file_s
 
 
 def test_version_agrees_with_the_flag():
-    assert run(BINARY, "version").stdout.startswith(run(BINARY, "--version").stdout.strip() + " (cluster level ")
+    version = run(BINARY, "version").stdout
+    assert version.startswith(run(BINARY, "--version").stdout.strip() + " (cluster level ")
+    assert ("quick build" in version) == is_quick_build(BINARY)
