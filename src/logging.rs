@@ -63,6 +63,8 @@ const REGROUPED_TARGETS: &[(&str, &str)] = &[
     ("cairn::rejoin", "cairn::startup::rejoin"),
     ("cairn::self_signed", "cairn::startup::self_signed"),
     ("cairn::serve", "cairn::startup::serve"),
+    ("cairn_gateway_admin::api::backup", "cairn_gateway_maintenance::routes::backup"),
+    ("cairn_gateway_admin::api::restore", "cairn_gateway_maintenance::routes::restore"),
     ("cairn_gateway_admin::api::restore::cluster", "cairn_gateway_maintenance::restore::cluster"),
     ("cairn_gateway_admin::api::rotate", "cairn_gateway_maintenance::rotate"),
     ("cairn_gateway_admin::history", "cairn_gateway_history"),
@@ -198,7 +200,10 @@ mod tests {
             ("info,cairn=debug,cairn_gateway=debug,cairn_storage=debug", ""),
             ("cairn::serve=debug", "cairn::startup::serve=debug,"),
             ("cairn_storage::node::disk[span]=off", "cairn_storage_node::node::disk[span]=off,"),
-            ("cairn_gateway_admin::api::restore", "cairn_gateway_maintenance::restore::cluster,"),
+            (
+                "cairn_gateway_admin::api::restore",
+                "cairn_gateway_maintenance::routes::restore,cairn_gateway_maintenance::restore::cluster,",
+            ),
             ("cairn_gateway::iam=off", "cairn_gateway_iam::iam=off,cairn_gateway_admin::iam=off,"),
             (
                 "cairn_storage::node=off,cairn_storage::=debug",

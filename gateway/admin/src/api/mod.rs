@@ -2,8 +2,6 @@
 //! caller of [`handle`] has authorized the request for the route's `admin:` action (`gate/admin_routes.rs`).
 
 mod access;
-mod affected;
-mod backup;
 mod capacity;
 mod clock;
 mod cluster;
@@ -17,7 +15,6 @@ pub mod quota;
 mod redundancy;
 mod replication;
 mod replication_approval;
-mod restore;
 mod routes;
 mod scrub;
 mod site;

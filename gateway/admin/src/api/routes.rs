@@ -4,16 +4,13 @@ use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_admin_types::settings::ClusterSettingsReport;
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::routing::RouterBuilder;
 use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams, QueryParams};
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
-use cairn_gateway_maintenance::fsck::FsckOptions;
-use cairn_gateway_maintenance::{fsck, rotate};
 
 use super::{
-    access, affected, backup, clock, cluster, config, explain, faults, gc, health, identities, quota, redundancy,
-    replication, replication_approval, restore, scrub, site, storage_rules, upgrade,
+    access, clock, cluster, config, explain, faults, gc, health, identities, quota, redundancy, replication,
+    replication_approval, scrub, site, storage_rules, upgrade,
 };
 use crate::trace;
 
@@ -42,9 +39,6 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind(ROUTES.finish_upgrade, async |AuthorizedClient(client)| {
             upgrade::finish_upgrade(&client).await.map(SortedJson)
         })
-        .bind(ROUTES.rotate_keys, async |gateway: Gateway, pass: AuthorizedPass, QueryParams(query)| {
-            rotate::run_key_rotation_step(&gateway, pass, query.has("replace-lost")).await.map(SortedJson)
-        })
         .bind_with_rest(ROUTES.quota, quota::get_bucket_quota)
         .bind_with_rest(ROUTES.set_quota, quota::put_bucket_quota)
         .bind_with_rest(ROUTES.remove_quota, quota::remove_bucket_quota)
@@ -64,23 +58,6 @@ pub(super) fn admin_routes() -> RouterBuilder {
         })
         .bind(ROUTES.access, async |gateway: Gateway, QueryParams(query)| {
             access::explain_access(&gateway, &query).await.map(SortedJson)
-        })
-        .bind_with_rest(ROUTES.fsck_group, async |AuthorizedClient(client), PathParams([group]), QueryParams(query)| {
-            fsck::fsck_page_of_group_chunks(&client, &group, &query).await.map(SortedJson)
-        })
-        .bind_with_rest(ROUTES.fsck_disk, async |AuthorizedClient(client), PathParams([disk]), QueryParams(query)| {
-            fsck::fsck_page_of_disk_pieces(&client, &disk, query.get("after")).await.map(SortedJson)
-        })
-        .bind_with_rest(
-            ROUTES.fsck_metadata,
-            async |AuthorizedClient(client), PathParams([disk]), QueryParams(query)| {
-                fsck::check_disk_metadata(&client, &disk, query.get("after"), FsckOptions::from_query(&query))
-                    .await
-                    .map(SortedJson)
-            },
-        )
-        .bind(ROUTES.fsck_objects, async |gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest| {
-            affected::search_page_for_affected_objects(&gateway, pass, request).await.map(SortedJson)
         })
         .bind(ROUTES.gc, async |AuthorizedClient(client)| {
             gc::start_scans_or_report_garbage(&client, false).await.map(SortedJson)
@@ -110,8 +87,7 @@ pub(super) fn admin_routes() -> RouterBuilder {
             SortedJson(scrub::query_or_start_scrubs(&client, true).await)
         })
         .merge(identities::routes())
-        .merge(backup::routes())
-        .merge(restore::routes())
+        .merge(cairn_gateway_maintenance::routes::maintenance_routes())
         .merge(site::routes())
         .merge(faults::routes())
 }

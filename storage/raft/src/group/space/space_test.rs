@@ -132,7 +132,9 @@ async fn accepted_entries_and_deletes_commit_when_all_disks_are_starved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_starved_leader_hands_over_to_a_voter_with_space() {
-    let process = RaftTestProcess::with_group(&[1, 2, 3], test_settings()).await;
+    // The first command is refused only when its retries end.
+    let short_retries = crate::RaftSettings { retry_for: Duration::from_secs(4), ..test_settings() };
+    let process = RaftTestProcess::with_group(&[1, 2, 3], short_retries).await;
     let leader = process.leader().unwrap();
     process.replicas.set_space_levels(space_levels(&[(leader, SpaceLevel::Starved)]));
     // The caller retries, because the next leader has space.

@@ -2,12 +2,12 @@
 
 use std::convert::Infallible;
 
+use crate::copies;
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_data::{ReadPlan, encrypted_len};
-use cairn_gateway_maintenance::copies;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::ChunkSpan;

@@ -1,9 +1,9 @@
 //! `PUT restore/chunks/GROUP/HASH`: stores a chunk from a backup.
 
+use crate::restore::cluster::parse_hash;
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::GatewayRequest;
-use cairn_gateway_maintenance::restore::cluster::parse_hash;
 use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::error::{Code, S3Error, log_unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::restore::wire::{
+    BucketRestoreStep, ExistingVersions, MAX_KEYS_PER_STEP, RestoreContent, RestoreData, RestoreVersion,
+    SettingRestorePhase,
+};
 use bytes::Bytes;
 use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_core::routing::response::json_response;
 use cairn_gateway_data::{AgeTimer, with_current_age};
-use cairn_gateway_maintenance::restore::wire::{
-    BucketRestoreStep, ExistingVersions, MAX_KEYS_PER_STEP, RestoreContent, RestoreData, RestoreVersion,
-    SettingRestorePhase,
-};
 use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::command::{

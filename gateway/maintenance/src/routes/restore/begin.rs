@@ -1,12 +1,10 @@
 //! `POST restore/buckets/NAME`: creates the bucket of a restore, or takes over an unfinished one.
 
+use crate::restore::key;
+use crate::restore::wire::{BeginRestoreRequest, BeginRestoreResponse, RestoreOwner, SettingRestorePhase};
 use bytes::Bytes;
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_maintenance::restore::key;
-use cairn_gateway_maintenance::restore::wire::{
-    BeginRestoreRequest, BeginRestoreResponse, RestoreOwner, SettingRestorePhase,
-};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_sse::{InheritKeysError, reseal_keys_for_other_bucket};

@@ -6,6 +6,7 @@ mod chunk;
 mod steps;
 mod target;
 
+use crate::restore::{cluster, key, wire};
 use axum::middleware::{Next, from_fn};
 use cairn_gateway_admin_types::call::EmptyResponse;
 use cairn_gateway_admin_types::routes::ROUTES;
@@ -15,7 +16,6 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::routing::RouterBuilder;
 use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams, QueryParams};
 use cairn_gateway_core::routing::response::json_response;
-use cairn_gateway_maintenance::restore::{cluster, key, wire};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::ClusterLevel;
 use serde::de::DeserializeOwned;

@@ -100,7 +100,7 @@ async fn begin_session(
 ) -> JsonResult<BeginBackupResponse> {
     let keys = seal_portable_key(&gateway.settings().keyring, &request.read_verified_body(&gateway).await?)?;
     let client = gateway.client(pass);
-    cairn_gateway_maintenance::unfinished_restore::ensure_restore_finished(client).await?;
+    crate::unfinished_restore::ensure_restore_finished(client).await?;
     let session = backup::begin_backup(client).await.map_err(backup_error_to_s3)?;
     let id = format!("{:016x}", session.id);
     tracing::info!(session = id, "backup session started");
