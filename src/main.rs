@@ -94,7 +94,7 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
     let work = match command {
         CliCommand::Server(server) if server.ephemeral => box_command(run_ephemeral_server(server)),
         CliCommand::Server(server) => {
-            let directories = directories::expand_ranges(&server.directories)?;
+            let directories = directories::find_data_directories(&server.directories)?;
             box_command(serve::run_server(
                 directories,
                 load_server_settings_and_start_log(server, ProcessKind::Server)?,
@@ -102,7 +102,7 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
             ))
         }
         CliCommand::Storage(node) => {
-            let directories = directories::expand_ranges(&node.directories)?;
+            let directories = directories::find_data_directories(&node.directories)?;
             box_command(serve::run_storage_node(
                 directories,
                 load_settings_and_start_logging(node.settings, node.config, ProcessKind::Storage, &[])?,
@@ -167,7 +167,7 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         CliCommand::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
         CliCommand::MoveMetadata(arguments) => return disks::move_metadata(&arguments).map(|()| 0),
         CliCommand::Recover(recover) => box_command(disks::recover(
-            directories::expand_ranges(&recover.directories)?,
+            directories::find_data_directories(&recover.directories)?,
             recover.yes,
             recover.accept_data_loss,
         )),
@@ -205,7 +205,7 @@ fn load_server_settings_and_start_log(mut server: ServerArgs, role: ProcessKind)
     }
     let mut settings = load_settings_and_start_logging(server.settings, server.config, role, &handled_variables)?;
     settings.startup.quiet = server.quiet || server.json;
-    settings.compatibility.invoked_as_minio = invocation::is_invoked_as_minio();
+    settings.compatibility.replaces_minio = invocation::is_invoked_as_minio();
     Ok(settings)
 }
 

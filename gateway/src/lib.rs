@@ -115,6 +115,7 @@ pub mod gate {
 pub mod gateway {
     pub use cairn_gateway_core::gateway::Gateway;
     pub use cairn_gateway_core::settings::{ConsoleOptions, GatewaySettings, RequestBounds};
+    pub use cairn_gateway_core::space::MinioFiles;
     pub use cairn_gateway_protocol::error::{log_unexpected_state, no_such_bucket};
 
     pub use crate::deprecated::gateway::*;

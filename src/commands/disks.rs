@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::{confirm::require_typed_yes, outln};
 use cairn_cli_restore::{NewNodeSettings, OperatorKeys, RestoreArgs};
@@ -50,6 +50,8 @@ pub async fn run_restore(arguments: RestoreArgs) -> Result<()> {
 /// # Errors
 /// The directory is in use, is not a Cairn data directory, or cannot be read or written.
 pub fn rebuild_index(directory: &Path) -> Result<()> {
+    let found = directories::find_data_directories(&[directory.to_owned()])?;
+    let [directory] = &found[..] else { bail!("name one data directory, not a range") };
     let report = cairn_storage::node::rebuild_index(directory)?;
     outln!(
         "{}: {} chunks of {} bytes found in {} segments; {} torn records skipped",
@@ -70,7 +72,7 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
 /// # Errors
 /// See [`MetadataMove::plan`] and [`MetadataMove::run`].
 pub fn move_metadata(arguments: &MoveMetadataArgs) -> Result<()> {
-    let directories = directories::expand_ranges(&arguments.directories)?;
+    let directories = directories::find_data_directories(&arguments.directories)?;
     for directory in &directories {
         let identity = directory.join(cairn_storage::cluster::identity::IDENTITY_FILE);
         ensure!(

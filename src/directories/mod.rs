@@ -1,13 +1,16 @@
-//! Data directory arguments: expands ranges such as `data{1...4}`, and refuses URLs.
+//! Data directory arguments: expands ranges such as `data{1...4}`, refuses URLs, and finds hidden data directories.
 
 pub mod survey;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
+use cairn_cli_common::ranges::expand_directory_ranges;
+use cairn_storage::cluster::identity::{HIDDEN_DATA_DIRECTORY, IDENTITY_FILE};
 
-/// Maximum number of directories that one argument may expand to.
-const MAX_EXPANDED_DIRECTORIES: usize = 1_024;
+/// Short, because every start waits this long for a hung disk. If all disks are slower, the node refuses their volumes.
+const HIDDEN_DIRECTORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the directories that `arguments` name. An argument that names an existing directory is taken literally.
 ///
@@ -16,74 +19,31 @@ const MAX_EXPANDED_DIRECTORIES: usize = 1_024;
 pub fn expand_ranges(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut directories = Vec::new();
     for argument in arguments {
-        match argument.to_str().filter(|_| !argument.is_dir()) {
-            Some(text) if text.contains("://") => bail!(
-                "data directories are local paths, not URLs. To form a cluster, run this on each of its nodes, with \
-                 the same CAIRN_CLUSTER_SECRET and root keys:\n\n  \
-                 cairn server '/data{{1...4}}' --listen :9000 --rpc :9100 --advertise THIS_NODE:9100 \
-                 --join node1:9100,node2:9100,node3:9100 --bootstrap-expect 3"
-            ),
-            Some(text) => {
-                let expanded = expand_argument(text).with_context(|| format!("invalid data directory {text}"))?;
-                directories.extend(expanded.into_iter().map(PathBuf::from));
-            }
-            None => directories.push(argument.clone()),
-        }
+        ensure!(
+            !argument.to_string_lossy().contains("://") || argument.is_dir(),
+            "data directories are local paths, not URLs. To form a cluster, run this on each of its nodes, with \
+             the same CAIRN_CLUSTER_SECRET and root keys:\n\n  \
+             cairn server '/data{{1...4}}' --listen :9000 --rpc :9100 --advertise THIS_NODE:9100 \
+             --join node1:9100,node2:9100,node3:9100 --bootstrap-expect 3"
+        );
+        directories.extend(expand_directory_ranges(argument)?);
     }
     Ok(directories)
 }
 
-/// Expands every `{FIRST...LAST}` in `text`. A bound with a leading zero pads the numbers to its width. Braces without
-/// two dots between them are ordinary characters.
-fn expand_argument(text: &str) -> Result<Vec<String>> {
-    let mut names = vec![String::new()];
-    for segment in text.split_inclusive('}') {
-        let braces = segment.strip_suffix('}').and_then(|segment| segment.rsplit_once('{'));
-        let Some((prefix, range)) = braces.filter(|(_, range)| range.contains("..")) else {
-            names.iter_mut().for_each(|name| name.push_str(segment));
-            continue;
-        };
-        let number = |text: &str| text.parse::<u32>().ok().filter(|_| !text.starts_with('+'));
-        let (from, to) = range.split_once("...").unwrap_or_default();
-        let (Some(first), Some(last)) = (number(from), number(to)) else {
-            bail!("write a range as two numbers with three dots between them, such as {{1...4}}");
-        };
-        ensure!(first <= last, "the range {{{range}}} must ascend");
-        let count = names.len() as u64 * (u64::from(last - first) + 1);
-        ensure!(
-            count <= MAX_EXPANDED_DIRECTORIES as u64,
-            "it expands to more than {MAX_EXPANDED_DIRECTORIES} directories"
-        );
-        let padded = [from, to].into_iter().filter(|bound| bound.len() > 1 && bound.starts_with('0'));
-        let width = padded.map(str::len).max().unwrap_or(0).min(MAX_EXPANDED_DIRECTORIES);
-        names =
-            names.iter().flat_map(|name| (first..=last).map(move |n| format!("{name}{prefix}{n:0width$}"))).collect();
+/// Like [`expand_ranges`], but returns the hidden data directories of a node that has taken over MinIO's volumes.
+///
+/// One such volume decides for all. A volume that is not mounted then has a missing directory, and does not pass for a
+/// new disk.
+pub fn find_data_directories(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
+    let mut directories = expand_ranges(arguments)?;
+    let findings = survey::map_until(HIDDEN_DIRECTORY_TIMEOUT, &directories, |path| {
+        let is_data_directory = path.ends_with(HIDDEN_DATA_DIRECTORY) || path.join(IDENTITY_FILE).exists();
+        (is_data_directory, !is_data_directory && path.join(HIDDEN_DATA_DIRECTORY).is_dir())
+    });
+    if findings.iter().flatten().any(|(_, has_hidden)| *has_hidden) {
+        let volumes = directories.iter_mut().zip(findings).filter(|(_, finding)| !matches!(finding, Some((true, _))));
+        volumes.for_each(|(volume, _)| volume.push(HIDDEN_DATA_DIRECTORY));
     }
-    Ok(names)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_expand_in_order() {
-        for (text, expanded) in [
-            ("data{1...3}", "data1 data2 data3"),
-            ("d{08...10}/x", "d08/x d09/x d10/x"),
-            ("d{0...1}", "d0 d1"),
-            ("{1...2}/{a}/{5...6}", "1/{a}/5 1/{a}/6 2/{a}/5 2/{a}/6"),
-            ("../plain}{", "../plain}{"),
-        ] {
-            assert_eq!(expand_argument(text).unwrap().join(" "), expanded);
-        }
-    }
-
-    #[test]
-    fn malformed_and_huge_ranges_are_refused() {
-        for text in ["d{1..4}", "d{4...1}", "d{a...d}", "d{1....4}", "d{...}", "d{0...4294967295}", "{1...99}{1...99}"]
-        {
-            assert!(expand_argument(text).is_err(), "{text}");
-        }
-    }
+    Ok(directories)
 }

@@ -26,7 +26,16 @@ pub fn map_with_timeout<T: Send + 'static>(
     directories: &[PathBuf],
     work: impl Fn(&Path) -> T + Clone + Send + 'static,
 ) -> Vec<Option<T>> {
-    let deadline = Instant::now() + INSPECT_TIMEOUT;
+    map_until(INSPECT_TIMEOUT, directories, work)
+}
+
+/// Like [`map_with_timeout`], with another timeout.
+pub fn map_until<T: Send + 'static>(
+    timeout: Duration,
+    directories: &[PathBuf],
+    work: impl Fn(&Path) -> T + Clone + Send + 'static,
+) -> Vec<Option<T>> {
+    let deadline = Instant::now() + timeout;
     let start = |path: PathBuf| {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let work = work.clone();

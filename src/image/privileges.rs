@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::errln;
+use cairn_cli_minio_disks::SYSTEM_DIRECTORY;
 use cairn_storage::cluster::identity;
 use cairn_storage::text_file;
 use rustix::fs::{Access, FileType};
@@ -37,9 +38,8 @@ pub fn reexec_as_data_owner_if_in_image(command: &CliCommand) -> Result<()> {
         return Ok(());
     }
     let (directories, metadata_directories) = command_directories(command);
-    let directories = &crate::directories::expand_ranges(directories)?;
-    let identities =
-        survey::map_with_timeout(directories, |path| path.join(identity::IDENTITY_FILE).symlink_metadata().ok());
+    let directories = &crate::directories::find_data_directories(directories)?;
+    let identities = survey::map_with_timeout(directories, find_identifying_file);
     let is_new = identities.iter().all(|result| matches!(result, Some(None)));
     let existing_identity = identities.into_iter().flatten().flatten().find(Metadata::is_file);
     // The files of the image's user may have inherited another group from their directory.
@@ -99,6 +99,14 @@ pub fn reexec_as_data_owner_if_in_image(command: &CliCommand) -> Result<()> {
         command.env("HOME", "/");
     }
     Err(command.args(std::env::args_os()).exec()).context("failed to run setpriv")
+}
+
+/// Returns the file whose owner owns the data: Cairn's identity file or, before an import, that of MinIO's drive.
+fn find_identifying_file(directory: &Path) -> Option<Metadata> {
+    let volume =
+        directory.parent().filter(|_| directory.ends_with(identity::HIDDEN_DATA_DIRECTORY)).unwrap_or(directory);
+    let files = [directory.join(identity::IDENTITY_FILE), volume.join(SYSTEM_DIRECTORY).join("format.json")];
+    files.iter().find_map(|file| file.symlink_metadata().ok())
 }
 
 /// Returns whether the container runs under `cap_drop: [ALL]`, where file permissions apply to user 0 too.

@@ -10,9 +10,10 @@ use super::{OnOff, section};
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct CompatibilityArgs {
-    /// Allow every CORS origin and ignore canned ACLs, as MinIO does [default: off, unless invoked as minio]
+    /// Allow every CORS origin and ignore canned ACLs, as MinIO does [default: off]
     ///
-    /// Read only when the cluster is formed. Change it later with `cairn config set minio-defaults`.
+    /// The default is on under the name `minio`, and with --import-minio. Read only when the cluster is formed.
+    /// Change it later with `cairn config set minio-defaults`.
     #[arg(long, env = "CAIRN_MINIO_DEFAULTS", value_name = "on|off", help_heading = section::S3)]
     pub minio_defaults: Option<OnOff>,
 
@@ -48,8 +49,8 @@ pub enum HeaderCaseArg {
 #[derive(Debug, Clone)]
 pub struct CompatibilitySettings {
     minio_defaults: Option<bool>,
-    /// Whether the program was started under the name `minio`.
-    pub invoked_as_minio: bool,
+    /// Whether the program was started under the name `minio`, or imports MinIO's volumes.
+    pub replaces_minio: bool,
     /// `None` leaves the choice to the cluster's `minio-defaults`.
     pub cors_origins: Option<Vec<String>>,
     pub header_case: HeaderCase,
@@ -77,7 +78,7 @@ impl CompatibilityArgs {
         let origins = origins.filter(|origin| !matches!(origin.as_str(), "" | "off" | "false"));
         CompatibilitySettings {
             minio_defaults: self.minio_defaults.map(|switch| switch == OnOff::On),
-            invoked_as_minio: false,
+            replaces_minio: false,
             cors_origins: self.has_cors_origins().then(|| origins.collect()),
             header_case: match self.header_case {
                 None | Some(HeaderCaseArg::Aws) => HeaderCase::Aws,
@@ -90,7 +91,7 @@ impl CompatibilityArgs {
 impl CompatibilitySettings {
     /// Returns the value of `minio-defaults` for a cluster that this process forms.
     pub fn initial_minio_defaults(&self) -> bool {
-        self.minio_defaults.unwrap_or(self.invoked_as_minio)
+        self.minio_defaults.unwrap_or(self.replaces_minio)
     }
 
     /// Logs the cluster's value of `minio-defaults`, and the settings that have no effect.

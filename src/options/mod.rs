@@ -35,6 +35,7 @@ use self::address::{ListenAddress, RpcListenAddress};
 pub use self::console::ConsolePort;
 use self::read::deserialize_from_str;
 pub use self::settings::{LogFormat, OnOff, ProcessKind, ProcessSettings, TlsCertificates};
+pub use self::startup::MinioImportMode;
 
 /// Settings from one source (flags and environment, or the file). `None` defers to the next source.
 #[derive(Debug, Clone, Default, Args, Deserialize)]

@@ -139,6 +139,13 @@ pub struct ProcessSettings {
     pub startup: super::startup::StartupSettings,
 }
 
+impl ProcessSettings {
+    /// Whether a server with these settings forms a cluster by itself.
+    pub fn is_single_server(&self) -> bool {
+        self.join.is_empty() && !self.mdns && self.bootstrap_expect.unwrap_or(1) <= 1
+    }
+}
+
 impl SettingArgs {
     /// Reads settings from a TOML configuration file.
     ///

@@ -29,6 +29,13 @@ pub struct StartupArgs {
     #[arg(long, env = "CAIRN_APPLY", value_name = "FILE", help_heading = section::STARTUP)]
     pub apply: Option<PathBuf>,
 
+    /// Take over the data directories of a stopped MinIO at the first start (single server only) [default: off]
+    ///
+    /// Cairn copies the data into DIR/.cairn.sys, leaves MinIO's files as they are, and is ready only after that. If the
+    /// log names failures, `accept-failures` serves without what they name. Later starts need no setting.
+    #[arg(long, env = "CAIRN_IMPORT_MINIO", value_name = "on|off|accept-failures", help_heading = section::STARTUP)]
+    pub import_minio: Option<MinioImportMode>,
+
     /// Write the endpoint and the root user's keys to this file as JSON once the process is ready
     ///
     /// The file has mode 0600 and is removed at exit.
@@ -49,11 +56,24 @@ pub struct StartupArgs {
     pub allow_faults: Option<bool>,
 }
 
+/// The values of `--import-minio`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MinioImportMode {
+    // YAML turns an unquoted `on` or `off` into `true` or `false`.
+    #[value(alias = "true")]
+    On,
+    #[value(alias = "false")]
+    Off,
+    AcceptFailures,
+}
+
 /// The effective startup settings.
 #[derive(Debug, Clone)]
 pub struct StartupSettings {
     pub buckets: Vec<String>,
     pub apply: Option<PathBuf>,
+    pub import_minio: MinioImportMode,
     pub ready_file: Option<PathBuf>,
     pub allow_faults: bool,
     /// Whether to omit the banner.
@@ -65,6 +85,7 @@ impl StartupArgs {
         Self {
             bucket: self.bucket.or(other.bucket),
             apply: self.apply.or(other.apply),
+            import_minio: self.import_minio.or(other.import_minio),
             ready_file: self.ready_file.or(other.ready_file),
             allow_faults: self.allow_faults.or(other.allow_faults),
         }
@@ -76,6 +97,7 @@ impl StartupArgs {
         StartupSettings {
             buckets: names.map(str::to_owned).collect(),
             apply: self.apply,
+            import_minio: self.import_minio.unwrap_or(MinioImportMode::Off),
             ready_file: self.ready_file,
             allow_faults: self.allow_faults.unwrap_or(false),
             quiet: false,

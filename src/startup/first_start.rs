@@ -38,7 +38,7 @@ impl MinioFirstStart {
     /// # Errors
     /// Other root keys are invalid, or a bucket's directory cannot be renamed.
     pub async fn detect_and_rename_bucket_dirs(directories: &[PathBuf], settings: &ProcessSettings) -> Result<Self> {
-        if !(is_single_server(settings) && (image::runs_in_image() || invocation::is_invoked_as_minio())) {
+        if !(settings.is_single_server() && (image::runs_in_image() || invocation::is_invoked_as_minio())) {
             return Ok(Self::default());
         }
         let directories = directories.to_vec();
@@ -119,7 +119,7 @@ impl PathStyleServerUrl {
         let Some(url) = Self::from_settings(settings) else { return Ok(None) };
         let host = url.host.clone();
         let directories = directories.to_vec();
-        let is_single = is_single_server(settings);
+        let is_single = settings.is_single_server();
         let inspect = move || {
             let hosts =
                 survey::map_with_timeout(&directories, |path| text_file::read(&path.join(SERVER_URL_MARKER)).ok());
@@ -156,10 +156,6 @@ impl PathStyleServerUrl {
             "the host of MINIO_SERVER_URL or --console-s3-url names a bucket; add it to --domain to make it an endpoint"
         );
     }
-}
-
-fn is_single_server(settings: &ProcessSettings) -> bool {
-    settings.join.is_empty() && !settings.mdns && settings.bootstrap_expect.unwrap_or(1) <= 1
 }
 
 fn are_all_new(contents: &[Option<DataDirContents>]) -> bool {

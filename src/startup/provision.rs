@@ -1,25 +1,15 @@
 //! Applies `--bucket` and `--apply` at startup.
-//!
-//! The requests are signed as root and passed to the gateway's request handler in this process. So they are authorized
-//! and audited like any others, and do not depend on the listening address or on TLS.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use axum::body::{Body, Bytes};
-use cairn_cli_admin::declare::{
-    ConvergeOutcome, DeclaredState, MAX_RESPONSE_LEN, RetryingClient, STARTUP_ADDRESS, StoreTransport,
-    confirm_and_apply_or_preview,
-};
+use cairn_cli_admin::declare::{ConvergeOutcome, DeclaredState, RetryingClient, confirm_and_apply_or_preview};
 use cairn_gateway::gateway::Gateway;
-use cairn_gateway::middleware::GatewayService;
-use cairn_gateway::origin::RemotePeer;
-use cairn_gateway::server::ServerHooks;
 use cairn_storage::cluster::RootCredentials;
 use cairn_storage::cluster::identity::{self, DirectoryContents};
-use futures::future::BoxFuture;
-use http::{HeaderValue, Request, Response};
+
+use super::own_gateway;
 
 /// Timeout for finding out whether the data directories are new, in case a disk hangs.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,18 +45,8 @@ impl Provisioning {
 
     /// Applies the state through `gateway`, as the root user.
     pub async fn apply(&self, gateway: &Gateway, root: Option<&RootCredentials>) -> Result<()> {
-        let root = root.context(
-            "--apply and --bucket need the root user's keys, which this process does not know: \
-             set CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY",
-        )?;
-        let hooks = ServerHooks::default();
-        let transport = InProcessTransport(GatewayService::new(gateway.clone(), hooks));
-        let client = RetryingClient::for_startup(
-            Box::new(transport),
-            &root.access_key,
-            &root.secret_key,
-            &gateway.settings().region,
-        )?;
+        let client =
+            RetryingClient::for_startup(own_gateway::connect_as_root(gateway, root, "--apply and --bucket need")?);
         let changes = confirm_and_apply_or_preview(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });
@@ -90,20 +70,4 @@ async fn are_all_new(directories: Vec<PathBuf>) -> bool {
         })
     };
     matches!(tokio::time::timeout(INSPECT_TIMEOUT, tokio::task::spawn_blocking(inspect)).await, Ok(Ok(true)))
-}
-
-struct InProcessTransport(GatewayService);
-
-impl StoreTransport for InProcessTransport {
-    fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Bytes>>> {
-        // The request crosses no network, so it counts as secure for `aws:SecureTransport`. The header says the same
-        // in case the loopback address is a trusted proxy.
-        request.extensions_mut().insert(RemotePeer { address: STARTUP_ADDRESS, secure: true });
-        request.headers_mut().insert("x-forwarded-proto", HeaderValue::from_static("https"));
-        Box::pin(async move {
-            let (head, body) = self.0.handle_boxed(request.map(Body::from)).await.response.into_parts();
-            let body = axum::body::to_bytes(Body::new(body), MAX_RESPONSE_LEN).await;
-            Ok(Response::from_parts(head, body.context("failed to read the gateway's response")?))
-        })
-    }
 }

@@ -30,6 +30,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::banner::{BannerEndpoints, SecretKeyLocation};
 use super::first_start::{MinioFirstStart, PathStyleServerUrl};
 use super::limits::{connection_options, http_limits, install_budgets};
+use super::minio_import::MinioImport;
 use super::node_options::build_node_options;
 use super::provision::Provisioning;
 use super::ready_file::ReadyFile;
@@ -70,8 +71,17 @@ const LOADING_USERS_REASON: &str = "It is loading the users and buckets.";
 ///
 /// # Errors
 /// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
-pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings, is_ephemeral: bool) -> Result<()> {
+pub async fn run_server(
+    mut directories: Vec<PathBuf>,
+    mut settings: ProcessSettings,
+    is_ephemeral: bool,
+) -> Result<()> {
     let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
+    let Some(minio_import) = shutdown.run_until_requested(MinioImport::detect(&mut directories, &mut settings)).await
+    else {
+        return Ok(());
+    };
+    let mut minio_import = minio_import?;
     let Some(first_start) =
         shutdown.run_until_requested(MinioFirstStart::detect_and_rename_bucket_dirs(&directories, &settings)).await
     else {
@@ -116,7 +126,15 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
         return Ok(());
     };
     let options = options.map(|options| NodeOptions { root: first_start.root.clone().or(options.root), ..options });
-    let node_start = Node::start_observed(options?, settings.reserve, stage_observer(startup.clone()));
+    let options = options?;
+    if let Some(import) = &mut minio_import {
+        let Some(result) = shutdown.run_until_requested(import.survey_and_check_space(&settings, &startup)).await
+        else {
+            return Ok(());
+        };
+        result?;
+    }
+    let node_start = Node::start_observed(options, settings.reserve, stage_observer(startup.clone()));
     let Some(node) = shutdown.run_until_requested(node_start).await else { return Ok(()) };
     let node = node?;
     startup.report_startup_work(LOADING_USERS_REASON);
@@ -182,8 +200,8 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
         shutdown.run_until_requested(gateway_handle.refresh_users()).await;
     }
     // MinIO's users wait for the liveness check and then expect their buckets, so a first start holds their requests
-    // until those exist.
-    if !first_start.is_new {
+    // until those exist. No client may see part of an import either.
+    if !first_start.is_new && !minio_import.as_ref().is_some_and(MinioImport::is_pending) {
         startup.start_serving(gateway.clone(), hooks.clone());
     }
     let finish_startup = async {
@@ -193,6 +211,9 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
         }
         readiness::wait_for_master_key(&gateway_handle).await;
         let (root, _) = node.root_credentials();
+        if let Some(import) = minio_import {
+            import.complete(&gateway_handle, root, &startup).await?;
+        }
         if let Some(provisioning) = &provisioning {
             provisioning.apply(&gateway_handle, root).await?;
         }
@@ -281,6 +302,10 @@ fn render_banner(endpoints: &BannerEndpoints, node: &Node, directories: &[PathBu
 /// As [`run_server`].
 pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettings) -> Result<()> {
     let (shutdown, metrics_handle) = process::init_signals_metrics_watchdog()?;
+    let Some(result) = shutdown.run_until_requested(MinioImport::refuse_unfinished(directories.clone())).await else {
+        return Ok(());
+    };
+    result?;
     install_budgets(&settings, ProcessRoles { serves_s3: false, disks: directories.len() })?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle).await?;
     let Some(options) = shutdown.run_until_requested(build_node_options(directories, &settings)).await else {

@@ -90,8 +90,8 @@ pub mod cluster {
     /// The identity file `cairn.json`: records a directory's cluster, node and disk, and the node's other disks.
     pub mod identity {
         pub use cairn_storage_net::cluster::identity::{
-            DirectoryContents, DiskIdentity, FoundingVoter, IDENTITY_FILE, IDENTITY_FORMAT_VERSION, SiblingDisk,
-            inspect_directory, is_ignorable_entry, read,
+            DirectoryContents, DiskIdentity, FoundingVoter, HIDDEN_DATA_DIRECTORY, IDENTITY_FILE,
+            IDENTITY_FORMAT_VERSION, SiblingDisk, inspect_directory, is_ignorable_entry, read,
         };
 
         pub use crate::deprecated::cluster::identity::*;

@@ -18,6 +18,8 @@ bodies! {
         UnreferencedChunks,
         /// Everything on the disks' file systems except chunks and metadata.
         OtherFiles,
+        /// The files of the MinIO whose volumes this server has taken over. They count as other files too.
+        MinioFiles,
         #[serde(other)]
         Unknown,
     }
@@ -58,6 +60,7 @@ impl SpaceKind {
             Self::MarkedChunks => "chunks marked for deletion",
             Self::UnreferencedChunks => "recent garbage or uploads in progress",
             Self::OtherFiles => "other files",
+            Self::MinioFiles => "MinIO's files",
             Self::Unknown => "other data",
         }
     }

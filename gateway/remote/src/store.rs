@@ -1,5 +1,6 @@
 //! The client: addresses, signs, sends and retries requests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -83,10 +84,13 @@ impl From<call::AdminRequestParts> for RawRequest {
     }
 }
 
-/// Carries signed requests to a gateway in this process.
+/// Carries signed requests to a store in this process.
 pub trait StoreTransport: Send + Sync {
-    /// Sends a request whose URI is a path and query. Fails only if there is no complete response.
-    fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Bytes>>>;
+    /// Names the store in messages.
+    fn describe(&self) -> String;
+
+    /// Sends a request whose URI is a path and query. Fails only if there is no response.
+    fn send(&self, request: http::Request<Body>) -> BoxFuture<'_, Result<http::Response<Body>>>;
 }
 
 /// A store's address and the credentials for it. Requests are path-style. Unless a method has a timeout of its own, a
@@ -101,7 +105,7 @@ pub struct RemoteStore {
     is_cairn: AtomicBool,
     /// Whether to sign without the path of `base_url`, because a proxy strips it.
     strips_prefix: AtomicBool,
-    transport: Option<Box<dyn StoreTransport>>,
+    transport: Option<Arc<dyn StoreTransport>>,
     watchdog: TransferWatchdog,
 }
 
@@ -132,7 +136,18 @@ impl RemoteStore {
 
     /// Sends all requests through `transport` instead of the network.
     pub fn with_transport(self, transport: Box<dyn StoreTransport>) -> Self {
-        Self { transport: Some(transport), ..self }
+        Self { transport: Some(transport.into()), ..self }
+    }
+
+    /// Like [`Self::with_transport`], for a store that has no URL.
+    ///
+    /// # Errors
+    /// The HTTP client, which only builds the requests, cannot be set up.
+    pub fn in_process(transport: Arc<dyn StoreTransport>, keys: (String, String), region: String) -> Result<Self> {
+        // An IP address is under no `--domain`, so it never names a bucket.
+        let base_url = Url::parse("http://127.0.0.1")?;
+        let client = Client::builder().tls_certs_only([]).no_proxy().build()?;
+        Ok(Self { transport: Some(transport), ..Self::with_client(client, base_url, keys, region) })
     }
 
     /// Sends a request below the store's URL. It is repeated only to correct its signature: without the URL's path, or,
@@ -298,6 +313,7 @@ impl RemoteStore {
         let region = region.map_or_else(|| self.region.read().clone(), str::to_owned);
         Self {
             session_token: self.session_token.clone().filter(|_| access_key == self.access_key),
+            transport: self.transport.clone(),
             is_cairn: AtomicBool::new(self.is_cairn.load(Ordering::Relaxed)),
             ..Self::with_client(self.client.clone(), self.base_url.clone(), keys, region)
         }
@@ -305,6 +321,9 @@ impl RemoteStore {
 
     /// Returns the store's URL without any embedded credentials.
     pub fn endpoint(&self) -> String {
+        if let Some(transport) = &self.transport {
+            return transport.describe();
+        }
         self.base_url.origin().ascii_serialization() + self.base_url.path().trim_end_matches('/')
     }
 
@@ -476,10 +495,10 @@ fn add_host_header(mut headers: HeaderMap, url: &Url) -> Result<HeaderMap> {
     Ok(headers)
 }
 
-fn to_in_process_request(request: reqwest::Request) -> Result<http::Request<Bytes>> {
+fn to_in_process_request(request: reqwest::Request) -> Result<http::Request<Body>> {
     let (mut head, body) = http::Request::<Body>::try_from(request)?.into_parts();
     head.uri = head.uri.path_and_query().context("the URL has no path")?.clone().into();
-    Ok(http::Request::from_parts(head, Bytes::copy_from_slice(body.as_bytes().context("the body is a stream")?)))
+    Ok(http::Request::from_parts(head, body))
 }
 
 /// Whether `key` has a `.` or `..` segment. A [`RemoteStore`] sends such a key only after a response has shown it to be Cairn.

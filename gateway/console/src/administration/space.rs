@@ -34,6 +34,7 @@ fn kind_label(kind: SpaceKind) -> &'static str {
         SpaceKind::MarkedChunks => t("Chunks marked for deletion"),
         SpaceKind::UnreferencedChunks => t("Recent garbage or uploads in progress"),
         SpaceKind::OtherFiles => t("Other files"),
+        SpaceKind::MinioFiles => t("MinIO files"),
         SpaceKind::Unknown => t("unknown"),
     }
 }

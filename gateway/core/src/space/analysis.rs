@@ -136,6 +136,12 @@ impl<'a> SpaceAnalysis<'a> {
             .collect()
     }
 
+    /// Returns the entry for MinIO's files, which only the server that has them can measure.
+    pub fn minio_files_holder(&self, bytes: u64) -> SpaceHolder {
+        let kind = SpaceKind::MinioFiles;
+        SpaceHolder { kind, bytes, bound: SizeBound::Exact, action: self.remedy_for(kind).to_owned() }
+    }
+
     /// Returns a lower bound of the chunks that nothing accounts for, before redundancy. The sizes are not measured at one
     /// instant, and encryption adds a little, so a small difference means nothing.
     fn unreferenced_chunk_bytes(&self, SpaceMeasurement { usage, marked_chunks }: &SpaceMeasurement) -> Option<u64> {
@@ -240,6 +246,7 @@ impl<'a> SpaceAnalysis<'a> {
                 "Remove other programs' files. Cairn's logs and ballast count too, as do deleted chunks without hole \
                  punching."
             }
+            SpaceKind::MinioFiles => "Verify the import, and then delete them as docs/guide/migration.md shows.",
             SpaceKind::Garbage if self.is_backup_running => "A running backup keeps the garbage until it ends.",
             SpaceKind::Garbage | SpaceKind::MarkedChunks | SpaceKind::UnreferencedChunks => {
                 match (self.collects_early, self.late_voters_problem.is_none()) {

@@ -46,9 +46,30 @@ impl<T: Clone> CachedComputation<T> {
 pub struct SpaceCache {
     measurement: CachedComputation<SpaceMeasurement>,
     explanation: CachedComputation<Option<String>>,
+    minio_files: Mutex<Option<MinioFiles>>,
+}
+
+/// The files of the MinIO whose volumes this server has taken over.
+#[derive(Debug, Clone, Copy)]
+pub struct MinioFiles {
+    /// The space that they hold on all volumes.
+    pub bytes: u64,
+    /// Whether they differ from what was imported.
+    pub has_changed: bool,
+    /// The failures of the import, each of which left something only in these files.
+    pub accepted_failures: u64,
 }
 
 impl SpaceCache {
+    /// Returns `None` unless the server has taken over such files, and has measured them.
+    pub fn minio_files(&self) -> Option<MinioFiles> {
+        *self.minio_files.lock()
+    }
+
+    pub fn set_minio_files(&self, files: MinioFiles) {
+        *self.minio_files.lock() = Some(files);
+    }
+
     /// Returns a recent measurement.
     pub fn get_or_measure(&self, client: &Client) -> BoxFuture<'static, SpaceMeasurement> {
         self.measurement.get_or_start(cache_ttl(client), || measure_space(client.clone()).boxed()).boxed()

@@ -3,8 +3,9 @@
 
 use anyhow::Result;
 pub use cairn_gateway_remote::{
-    ErrorResponse, MAX_BUCKETS, RemoteRequest, RemoteStore, StoreProduct, ThrottleBackoff, content_md5_headers,
-    error_status, for_each_xml_child, is_throttled, is_transient, read_bucket_names, s3_error_code,
+    ErrorResponse, MAX_BUCKETS, RemoteRequest, RemoteStore, StoreProduct, StoreTransport, ThrottleBackoff,
+    content_md5_headers, error_status, for_each_xml_child, is_throttled, is_transient, read_bucket_names,
+    s3_error_code,
 };
 
 use crate::endpoint::{ConnectOptions, build_http_client, parse_http_url};

@@ -85,6 +85,7 @@ tasks! {
     TRAFFIC: RestartTask = "traffic", Some(120);
     AUDIT: RestartTask = "audit", None;
     INVENTORY: RestartTask = "inventory", Some(1800);
+    MINIO_FILES: RestartTask = "minio-files", None;
     EVENT_GROUPS: RestartTask = "event-groups", Some(60);
     EVENT_DELIVERY: RestartTask = "event-delivery", Some(1800);
     REPLICATION_GROUPS: RestartTask = "replication-groups", Some(600);

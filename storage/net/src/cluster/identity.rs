@@ -47,15 +47,15 @@ const IGNORED_ENTRIES: &[&str] = &[
 /// The directory in which MinIO keeps its own metadata on each of its drives.
 const MINIO_METADATA: &str = ".minio.sys";
 const MINIO_REFUSAL: &str = "\
-this directory holds MinIO's data (.minio.sys), which Cairn cannot read in place. Nothing was changed. To copy the data:
-  1. Keep MinIO running on this directory.
-  2. Start Cairn on an empty directory and another port:
-       cairn server NEW_DIRECTORY --listen 127.0.0.1:9100 --rpc 127.0.0.1:9101
-  3. Copy the buckets, users and policies, with the root keys of MinIO (the source) and of Cairn:
-       export CAIRN_SOURCE_ACCESS_KEY=... CAIRN_SOURCE_SECRET_KEY=...
-       export CAIRN_ENDPOINT=http://127.0.0.1:9100 CAIRN_ROOT_ACCESS_KEY=... CAIRN_ROOT_SECRET_KEY=...
-       cairn import minio http://MINIO_HOST:9000
+this directory holds MinIO's data (.minio.sys). Nothing was changed. To take it over, stop MinIO and start a single server with
+  --import-minio on    (or CAIRN_IMPORT_MINIO=on)
+Cairn then copies the buckets, users and policies into this directory, and leaves MinIO's files as they are.
+Otherwise, start Cairn on empty directories, and copy the data from these directories or from a running MinIO:
+  cairn import minio MINIO_DIRECTORY...
+  CAIRN_SOURCE_ACCESS_KEY=... CAIRN_SOURCE_SECRET_KEY=... cairn import minio http://MINIO_HOST:9000
 See docs/guide/migration.md";
+/// The data directory within a volume that was taken over from MinIO.
+pub const HIDDEN_DATA_DIRECTORY: &str = ".cairn.sys";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,7 +157,7 @@ pub enum DirectoryContents {
 ///
 /// # Errors
 /// [`StartError::Foreign`], [`StartError::NewerFormat`], [`StartError::NewerLevel`], or [`StartError::Directory`] for
-/// MinIO's data. Such a directory must not be modified.
+/// a volume of MinIO. Such a directory must not be modified.
 pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
@@ -166,6 +166,7 @@ pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
     };
     let mut has_other_entries = false;
     let mut is_minio = false;
+    let mut has_hidden_directory = false;
     for entry in entries {
         let name = match entry {
             Ok(entry) => entry.file_name(),
@@ -177,6 +178,11 @@ pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
         let name = name.to_string_lossy();
         has_other_entries |= !is_ignorable_entry(&name);
         is_minio |= name == MINIO_METADATA;
+        has_hidden_directory |= name == HIDDEN_DATA_DIRECTORY;
+    }
+    if has_hidden_directory {
+        let message = format!("Cairn's data is in its subdirectory {HIDDEN_DATA_DIRECTORY}; name that instead");
+        return Err(StartError::Directory { path: path.to_owned(), message });
     }
     if is_minio {
         return Err(StartError::Directory { path: path.to_owned(), message: MINIO_REFUSAL.to_owned() });
@@ -188,7 +194,8 @@ pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
 /// `cairn.json`.
 pub fn is_ignorable_entry(name: &str) -> bool {
     let is_own = name == super::directory::LOCK_FILE || name.starts_with(IDENTITY_FILE) || name.starts_with(".cairn");
-    is_own || IGNORED_ENTRIES.iter().any(|ignored| ignored.eq_ignore_ascii_case(name))
+    (is_own && name != HIDDEN_DATA_DIRECTORY)
+        || IGNORED_ENTRIES.iter().any(|ignored| ignored.eq_ignore_ascii_case(name))
 }
 
 /// Reads and parses a directory's `cairn.json`. A missing file counts as unreadable.

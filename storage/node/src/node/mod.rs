@@ -56,7 +56,7 @@ use cairn_storage_net::{mdns, wire};
 use cairn_storage_raft::LocalReplicas;
 use disk::{DiskResources, LocalDisk};
 use futures::future::{BoxFuture, join_all};
-use reserve::ReserveRule;
+pub use reserve::ReserveRule;
 use state::{NodeContext, NodeState, NodeStateParts};
 
 pub use metadata_dir::{MetadataMove, MetadataMoveKind};

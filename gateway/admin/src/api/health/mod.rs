@@ -22,7 +22,7 @@ use cairn_gateway_admin_types::deleted_buckets::DeletedBucketTotals;
 use cairn_gateway_admin_types::status::{EventQueue, Health, HealthReport, ReplicationQueue, ReportedBackup};
 use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::space::SpaceMeasurement;
+use cairn_gateway_core::space::{MinioFiles, SpaceMeasurement};
 use cairn_gateway_data::in_flight;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
@@ -81,6 +81,7 @@ pub(super) struct ClusterObservation {
     deleted_buckets: Option<DeletedBucketTotals>,
     /// `None` in the periodic report for the metrics, which must cause no scans.
     space: Option<SpaceMeasurement>,
+    minio_files: Option<MinioFiles>,
 }
 
 /// Returns the cluster's health report.
@@ -126,6 +127,7 @@ async fn gather_health_report(
         replication,
         backup,
         has_unchecked_keys,
+        minio_files: gateway.space_cache().minio_files(),
         ..observation?
     };
     observation.gateway_problems.extend(gateway.missing_master_key_problems());
@@ -231,6 +233,7 @@ impl ClusterObservation {
             restore: Ok(None),
             deleted_buckets: None,
             space: None,
+            minio_files: None,
         }
     }
 }

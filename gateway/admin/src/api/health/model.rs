@@ -109,9 +109,13 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
     }
     findings.0.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
 
-    let warnings =
-        [layout::layout_warnings(map), damage::file_system_warnings(observation), backup_warnings(observation)]
-            .concat();
+    let warnings = [
+        layout::layout_warnings(map),
+        damage::file_system_warnings(observation),
+        backup_warnings(observation),
+        minio_warnings(observation),
+    ]
+    .concat();
     let condition = match () {
         () if is_metadata_down => ClusterCondition::MetadataUnavailable,
         () if findings.has_kind("data-unavailable") => ClusterCondition::DataUnavailable,
@@ -130,6 +134,8 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         () if findings.0.is_empty() && warnings.is_empty() && achieved.shortfall.is_none() => ClusterCondition::Good,
         () => ClusterCondition::NeedsAttention,
     };
+    let mut space_holders = observation.space.map(|space| analysis.space_holders(&space)).unwrap_or_default();
+    space_holders.extend(observation.minio_files.map(|files| analysis.minio_files_holder(files.bytes)));
     let health = findings.worst_health();
     let layout = &map.layout;
     let problems = findings.0.into_iter();
@@ -156,7 +162,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         groups: members::describe_groups(observation, &facts),
         refused: members::describe_refused_nodes(observation),
         space: space_totals(observation),
-        space_holders: observation.space.map(|space| analysis.space_holders(&space)).unwrap_or_default(),
+        space_holders,
         lost_chunks: observation.suspects.lost,
         unreadable_chunks: observation.suspects.unreachable,
         corrupt_chunks: observation.suspects.corrupt,
@@ -190,6 +196,19 @@ fn add_space_problems_and_advice(
         problem.action = format!("{} {advice}", problem.action);
     }
     findings.0.extend(analysis.problems().into_iter().map(|problem| (Health::Healthy, problem)));
+}
+
+fn minio_warnings(observation: &ClusterObservation) -> Vec<String> {
+    let Some(files) = observation.minio_files.filter(|files| files.bytes > 0) else { return Vec::new() };
+    let changed = "MinIO's files have changed since the import, and Cairn does not have those changes; see \
+                   docs/guide/migration.md";
+    let incomplete = format!(
+        "the import from MinIO ended with {}, so MinIO's files may hold data that Cairn lacks; `cairn import minio \
+         --dry-run` with their directories names it",
+        count_with_noun(files.accepted_failures, "failure", "failures")
+    );
+    let warnings = [files.has_changed.then(|| changed.to_owned()), (files.accepted_failures > 0).then_some(incomplete)];
+    warnings.into_iter().flatten().collect()
 }
 
 fn backup_warnings(observation: &ClusterObservation) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Retries the requests of a declared state to the S3 API and the admin API.
 
 use bytes::Bytes;
-use cairn_cli_common::endpoint::{self, AdminEndpoint, ConnectOptions};
+use cairn_cli_common::endpoint::{self, AdminEndpoint};
 use cairn_gateway_admin_types::call;
 use cairn_storage_base::backoff;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use zeroize::Zeroizing;
 
 use cairn_gateway_remote::{
-    RawRequest, RemoteStore, StoreTransport, ThrottleBackoff, content_md5_headers, error_status, is_throttled,
-    read_body_up_to, s3_error_code,
+    RawRequest, RemoteStore, ThrottleBackoff, content_md5_headers, error_status, is_throttled, read_body_up_to,
+    s3_error_code,
 };
 
 /// Maximum size of a response, in bytes. The largest is the list of all policies.
-pub const MAX_RESPONSE_LEN: usize = 64 << 20;
+const MAX_RESPONSE_LEN: usize = 64 << 20;
 
 const RETRY_DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
@@ -88,26 +88,9 @@ impl RetryingClient {
         Ok(Self { store: client.store.with_session_token(None), ..client })
     }
 
-    /// Creates a client for the gateway of a starting process, with root's access key and secret key.
-    ///
-    /// # Errors
-    /// The HTTP client cannot be set up.
-    pub fn for_startup(
-        transport: Box<dyn StoreTransport>,
-        access_key: &str,
-        secret_key: &str,
-        region: &str,
-    ) -> Result<Self> {
-        // An IP address is under no `--domain`, so it never names a bucket.
-        let base = endpoint::parse_http_url("http://127.0.0.1")?;
-        let keys = (access_key.to_owned(), secret_key.to_owned());
-        let store = RemoteStore::with_client(
-            endpoint::build_http_client(&base, &ConnectOptions::default())?,
-            base,
-            keys,
-            region.to_owned(),
-        );
-        Ok(Self { store: store.with_transport(transport), timeout: RESPONSE_TIMEOUT, is_starting: true })
+    /// Creates a client for the gateway of a starting process. `store` has root's keys.
+    pub fn for_startup(store: RemoteStore) -> Self {
+        Self { store, timeout: RESPONSE_TIMEOUT, is_starting: true }
     }
 
     /// Sends a request, and retries on throttling and transient failures. Returns the response body.

@@ -33,10 +33,8 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::json;
 
-pub use cairn_gateway_remote::StoreTransport;
-
+pub use self::client::RetryingClient;
 pub(crate) use self::client::UnsignedRequest;
-pub use self::client::{MAX_RESPONSE_LEN, RetryingClient};
 pub(crate) use self::current::call_api;
 pub use self::model::DeclaredState;
 pub use self::plan::PlannedChange;

@@ -149,6 +149,19 @@ impl AdminEndpoint {
         Ok(Self { store: SharedStore(Arc::new(store.into())), ..endpoint })
     }
 
+    /// Returns the endpoint of `--endpoint` with [`LOCAL_URL`], and `--json`.
+    pub fn local_with_json() -> Self {
+        Self {
+            url: LOCAL_URL.to_owned(),
+            region: None,
+            connection: ConnectOptions::default(),
+            json: true,
+            store: SharedStore::default(),
+            origin: EndpointOrigin::Flag,
+            keys: None,
+        }
+    }
+
     /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::create_client) use these keys.
     #[must_use]
     pub fn for_other_cluster(&self, url: &str, pair: (String, String), ca: Option<PathBuf>) -> Self {

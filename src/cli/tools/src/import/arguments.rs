@@ -1,10 +1,16 @@
 //! Arguments of `cairn import`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::Result;
+use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{AdminEndpoint, LOCAL_URL};
-use cairn_cli_common::place::parse_bucket_name;
+use cairn_cli_common::place::{looks_remote, parse_bucket_name};
+use cairn_cli_common::ranges::expand_directory_ranges;
+use cairn_cli_minio_disks::SYSTEM_DIRECTORY;
 use clap::{Arg, Args, Subcommand};
+
+pub(super) const DEFAULT_WORKERS: u16 = 16;
 
 /// The source kind defaults to `s3`.
 #[derive(Debug, Args)]
@@ -31,6 +37,10 @@ pub enum ImportKind {
     S3(ImportOptions),
     /// Import buckets, and also MinIO's users, groups, service accounts and policies.
     ///
+    /// The source is a running MinIO, or the data directories of a stopped one: all drives of all pools, such as
+    /// '/data{1...4}'. Directories are only read, and need no keys. If MinIO's root user had another name than Cairn's,
+    /// set CAIRN_SOURCE_ACCESS_KEY to that name, so that its service accounts are recognized.
+    ///
     /// All identities are imported, even if you name buckets, except root's own keys, sessions, expired keys, and LDAP
     /// and OpenID Connect identities, whose service accounts count as failures. Root's service accounts become keys of
     /// Cairn's root. Members of a disabled group are disabled. An edited built-in policy gets the prefix "minio-".
@@ -44,11 +54,11 @@ pub enum ImportKind {
 #[command(mut_arg("endpoint", describe_target_endpoint))]
 pub struct ImportOptions {
     /// Alias or URL of the source store. For a URL, set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
-    /// temporary credentials also CAIRN_SOURCE_SESSION_TOKEN.
+    /// temporary credentials also CAIRN_SOURCE_SESSION_TOKEN. `cairn import minio` also takes MinIO's data directories.
     #[arg(value_name = "URL", required = true)]
     pub url: Option<String>,
-    /// Buckets to import [default: all that the source credentials can list]
-    #[arg(value_name = "BUCKET", value_parser = parse_bucket_name)]
+    /// Buckets to import, after any further directories [default: all that the source credentials can list]
+    #[arg(value_name = "BUCKET", value_parser = parse_bucket_or_directory)]
     pub buckets: Vec<String>,
     /// Region to sign source requests for, unless the source reports its own.
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
@@ -60,7 +70,7 @@ pub struct ImportOptions {
     #[arg(long)]
     pub seaweedfs: bool,
     /// Number of objects to copy concurrently.
-    #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_WORKERS, value_parser = clap::value_parser!(u16).range(1..))]
     pub workers: u16,
     /// Delete target objects that are not in the source, whoever wrote them. With --overwrite, also remove retention
     /// and legal holds that the source does not have.
@@ -121,7 +131,35 @@ fn describe_target_endpoint(argument: Arg) -> Arg {
     argument.default_value(LOCAL_URL).help("URL of the Cairn server or gateway to import into")
 }
 
+fn parse_bucket_or_directory(text: &str) -> Result<String> {
+    if names_directories(text) { Ok(text.to_owned()) } else { parse_bucket_name(text) }
+}
+
+/// Whether an argument is an explicit path, has a range, or is the relative path of one of MinIO's drives.
+fn names_directories(text: &str) -> bool {
+    let is_path = text.starts_with(['/', '.']) || text.contains('{');
+    !looks_remote(text) && (is_path || Path::new(text).join(SYSTEM_DIRECTORY).is_dir())
+}
+
 impl ImportOptions {
+    /// If the source is MinIO's directories, returns them and removes them from the buckets. An alias takes precedence
+    /// over a directory of the same name.
+    ///
+    /// # Errors
+    /// A range is malformed, or a directory follows another kind of source.
+    pub(super) fn take_directories(&mut self) -> Result<Vec<PathBuf>> {
+        let is_alias = |text: &str| alias::load_by_name(text.trim_end_matches('/')).is_ok();
+        let Some(first) = self.url.clone().filter(|source| names_directories(source) && !is_alias(source)) else {
+            self.buckets = self.buckets.iter().map(|text| parse_bucket_name(text)).collect::<Result<_>>()?;
+            return Ok(Vec::new());
+        };
+        let mut directories = Vec::new();
+        for argument in std::iter::once(first).chain(self.buckets.extract_if(.., |text| names_directories(text))) {
+            directories.extend(expand_directory_ranges(Path::new(&argument))?);
+        }
+        Ok(directories)
+    }
+
     /// Whether the target should end up as an exact mirror of the source.
     pub fn is_exact_mirror(&self) -> bool {
         self.delete && self.overwrite

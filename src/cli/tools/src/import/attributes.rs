@@ -26,10 +26,14 @@ const COPIED_HEADERS: &[&str] = &[
 
 type ImportTags = BTreeMap<String, String>;
 
+/// Whether a copy gets the metadata header with this lower-case name.
+pub fn is_copied_header(name: &str) -> bool {
+    COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-")
+}
+
 /// Selects the metadata that a copy gets from the headers of a version.
 pub fn copied_metadata(headers: &HeaderMap) -> HeaderMap {
-    let is_copied = |name: &str| COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-");
-    let copied_headers = headers.iter().filter(|(name, _)| is_copied(name.as_str()));
+    let copied_headers = headers.iter().filter(|(name, _)| is_copied_header(name.as_str()));
     copied_headers.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 

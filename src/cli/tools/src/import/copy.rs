@@ -4,22 +4,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use cairn_cli_common::store::{RemoteRequest, RemoteStore, ThrottleBackoff, for_each_xml_child, s3_error_code};
 use cairn_gateway_remote::is_transport_error;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use md5::{Digest, Md5};
 use parking_lot::Mutex;
-use reqwest::{Body, Response};
 use time::{Duration, OffsetDateTime};
 
 use super::attributes::VersionRef;
+use super::disks::DiskSource;
 use super::extras::{ImportedChecksum, OptionalAttributes, STORAGE_CLASS_HEADER, checksum_mode_headers};
 use super::list::RemoteVersion;
 use super::locks::ImportedRetention;
 use super::omissions::ImportOmissions;
 use super::preserve::PreservationSupport;
+use super::relay::{RelayedBody, response_etag};
 
 /// Number of parts of one object that are copied concurrently.
 const CONCURRENT_PARTS: usize = 4;
@@ -66,6 +66,8 @@ impl OverwriteGuard {
 #[derive(Clone)]
 pub struct BucketPair {
     pub source: Arc<RemoteStore>,
+    /// MinIO's directories, if `source` stands for them.
+    pub disks: Option<Arc<DiskSource>>,
     pub target: Arc<RemoteStore>,
     pub bucket: String,
     /// False if a dry run has not created the target bucket.
@@ -181,16 +183,21 @@ impl BucketPair {
             headers.extend(guard.map(OverwriteGuard::header));
             headers.extend(self.preservation.etag_header(version, None));
             headers.extend(checksum.as_ref().and_then(ImportedChecksum::header));
-            let (body, md5) = body_with_md5(response);
+            let (body, relayed) = RelayedBody::start(response);
             let request =
                 RemoteRequest { method: Method::PUT, bucket: &self.bucket, key, headers, ..RemoteRequest::default() };
             let put = match self.target.send_streaming(request, version.size, body).await {
                 Err(error) if self.record_if_class_rejected(&error, class.as_deref()) => continue,
                 Err(error) if backoff.wait_if_throttled(&error).await => continue,
-                put => put?,
+                put => relayed.prefer_read_error(put)?,
             };
             self.clear_placeholder_and_note_losses(key, prepared, class, checksum, put.headers()).await;
-            return Ok(self.record_omissions_and_build_guard(key, &read, verify_put_etag(&put, &md5)?, put.headers()));
+            return Ok(self.record_omissions_and_build_guard(
+                key,
+                &read,
+                relayed.verify_put_etag(&put)?,
+                put.headers(),
+            ));
         }
     }
 
@@ -268,15 +275,15 @@ impl BucketPair {
                     }
                     _ => error,
                 })?;
-                let (body, md5) = body_with_md5(response);
+                let (body, relayed) = RelayedBody::start(response);
                 let query = vec![("partNumber", number.to_string()), ("uploadId", upload_id.to_owned())];
                 let headers = checksum.as_ref().and_then(ImportedChecksum::header).into_iter().collect();
                 let request = RemoteRequest { method: Method::PUT, bucket: &self.bucket, key, query, headers };
                 let put = match self.target.send_streaming(request, len, body).await {
                     Err(error) if backoff.wait_if_throttled(&error).await => continue,
-                    put => put?,
+                    put => relayed.prefer_read_error(put)?,
                 };
-                let etag = verify_put_etag(&put, &md5)?;
+                let etag = relayed.verify_put_etag(&put)?;
                 let sum = checksum.as_ref().map(ImportedChecksum::to_xml_element).unwrap_or_default();
                 return anyhow::Ok(format!(
                     "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag>{sum}</Part>"
@@ -482,32 +489,6 @@ fn choose_checksum_and_clear_unused(
         parts.iter_mut().for_each(|part| part.checksum = None);
     }
     object_checksum.filter(|whole| is_composed || whole.is_independent_of_parts()).cloned()
-}
-
-/// Returns the response body as a stream, and a running MD5 of the bytes that have passed through it.
-fn body_with_md5(response: Response) -> (Body, Arc<Mutex<Md5>>) {
-    let md5 = Arc::new(Mutex::new(Md5::new()));
-    let shared_md5 = md5.clone();
-    let stream = response.bytes_stream().inspect_ok(move |bytes| shared_md5.lock().update(bytes));
-    (Body::wrap_stream(stream), md5)
-}
-
-/// Checks the ETag of a PUT response against the MD5 of the bytes sent, and returns the ETag. Skips the check for
-/// SSE-KMS, whose ETags are not MD5 hashes.
-fn verify_put_etag<'a>(put: &'a Response, md5: &Mutex<Md5>) -> Result<&'a str> {
-    let hash: [u8; 16] = md5.lock().clone().finalize().into();
-    let uses_kms = put.headers().contains_key("x-amz-server-side-encryption-aws-kms-key-id");
-    ensure!(
-        uses_kms || response_etag(put) == hex::encode(hash),
-        "the target's ETag does not match the data that was sent"
-    );
-    Ok(response_etag(put))
-}
-
-/// Returns the response's ETag without its quotes.
-fn response_etag(response: &Response) -> &str {
-    let etag = response.headers().get(header::ETAG).and_then(|etag| etag.to_str().ok());
-    etag.unwrap_or_default().trim_matches('"')
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -11,6 +12,13 @@ use super::omissions::ImportOmissions;
 
 /// Maximum number of problems that are reported individually.
 const MAX_REPORTED_PROBLEMS: usize = 100;
+
+/// Names every failure, however many there are.
+pub struct FailureLog {
+    /// Whether the first failures are listed among the problems instead.
+    pub takes_only_overflow: bool,
+    pub write: Box<dyn Fn(&str) + Send + Sync>,
+}
 
 #[derive(Default)]
 pub struct ImportTotals {
@@ -37,6 +45,9 @@ pub struct ImportTotals {
     pub omissions: Arc<ImportOmissions>,
     /// The changes that were skipped; `None` unless this is a dry run.
     pub dry_run_plan: Option<DryRunPlan>,
+    pub failure_log: Option<FailureLog>,
+    /// Tells whether two runs had the same failures, in any order.
+    pub failure_digest: AtomicU64,
 }
 
 impl ImportTotals {
@@ -56,16 +67,33 @@ impl ImportTotals {
 
     /// Records a failure. Failures have their own limit, so that lesser problems cannot crowd them out.
     pub fn record_failure(&self, description: String) {
-        match self.failed.fetch_add(1, Relaxed) < MAX_REPORTED_PROBLEMS as u64 {
-            true => self.problems.lock().push(description),
-            false => self.record_problem(description),
+        let earlier = self.count_failure(&description);
+        match (&self.failure_log, earlier.checked_sub(MAX_REPORTED_PROBLEMS as u64)) {
+            (Some(log), _) if !log.takes_only_overflow => (log.write)(&description),
+            (_, None) => self.problems.lock().push(description),
+            (None, Some(_)) => self.record_problem(description),
+            (Some(log), Some(overflow)) => {
+                (log.write)(&description);
+                self.problems.lock().extend((overflow == 0).then(|| "and more failures on standard error".to_owned()));
+            }
         }
+    }
+
+    /// Returns the number of earlier failures.
+    fn count_failure(&self, description: &str) -> u64 {
+        self.failure_digest.fetch_add(u128::from_le_bytes(Md5::digest(description).into()) as u64, Relaxed);
+        self.failed.fetch_add(1, Relaxed)
     }
 
     /// Records a remaining difference in buckets, settings or identities. Always reported, because the target may grant
     /// access that the source has revoked.
     pub fn record_difference(&self, description: String, is_failure: bool) {
-        self.failed.fetch_add(u64::from(is_failure), Relaxed);
+        if is_failure {
+            self.count_failure(&description);
+            if let Some(log) = self.failure_log.as_ref().filter(|log| !log.takes_only_overflow) {
+                return (log.write)(&description);
+            }
+        }
         self.problems.lock().push(description);
     }
 

@@ -10,8 +10,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Maximum size in bytes of the archive, and of each file in it.
-const MAX_EXPORT_LEN: usize = 64 << 20;
+pub const MAX_EXPORT_LEN: usize = 64 << 20;
 
+#[derive(Default)]
 pub struct MinioIamExport {
     pub policies: BTreeMap<String, Value>,
     pub users: BTreeMap<String, MinioExportedUser>,

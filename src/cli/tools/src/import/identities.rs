@@ -24,6 +24,7 @@ use super::export::{
     normalize_policy,
 };
 use super::policy::{describe_lost_rights, translate_minio_policy, with_bucket_statements};
+use super::stores::ImportSource;
 
 /// Client for a store's MinIO admin API.
 struct MinioAdminClient {
@@ -119,6 +120,8 @@ struct IdentityImporter<'a> {
     overwrite: bool,
     /// Whether a difference in access is a failure.
     is_strict: bool,
+    /// Whether the source has confirmed the name of its root user. Directories do not record it.
+    knows_root: bool,
     counts: &'a ImportTotals,
     /// The policies that now match the source, each mapped to its name in the target. `imported_groups` and `imported_users` likewise
     /// hold the IAM groups and users that match.
@@ -132,17 +135,21 @@ struct IdentityImporter<'a> {
 /// # Errors
 /// The source does not provide an IAM export, or the target does not list its users and access keys.
 pub(super) async fn import(
-    source: &RemoteStore,
+    ImportSource { store: source, disks, .. }: &ImportSource,
     target: &RemoteStore,
     options: &ImportOptions,
     counts: &ImportTotals,
 ) -> Result<()> {
     let overwrite = options.overwrite;
-    let response = MinioAdminClient::new(source, options.dry_run).call(Method::GET, "export-iam", &[], b"").await;
-    let mut export = MinioIamExport::from_response(
-        response.context("the export needs MinIO as the source, and its root user's keys")?,
-    )
-    .await?;
+    let mut export = match disks {
+        Some(disks) => disks.read_identities(counts).await?,
+        None => {
+            let response =
+                MinioAdminClient::new(source, options.dry_run).call(Method::GET, "export-iam", &[], b"").await;
+            let response = response.context("the export needs MinIO as the source, and its root user's keys")?;
+            MinioIamExport::from_response(response).await?
+        }
+    };
     // MinIO denies everything to the members of a disabled group; Cairn only ignores the group's policies.
     for (name, group) in export.groups.iter().filter(|(_, group)| group.status != "enabled") {
         for member in group.members.iter().flatten() {
@@ -162,6 +169,7 @@ pub(super) async fn import(
         admin,
         overwrite,
         is_strict: options.is_strict(),
+        knows_root: disks.is_none(),
         counts,
         imported_policies: BTreeMap::new(),
         imported_groups: BTreeSet::new(),
@@ -385,6 +393,11 @@ impl IdentityImporter<'_> {
         if has_expired && current.is_none() {
             return Ok(IdentityImportOutcome::Unchanged);
         }
+        ensure!(
+            belongs_to_root || self.knows_root || self.export.users.contains_key(parent),
+            "skipped, because {parent} is neither a user nor known as MinIO's root user; if it is root, set \
+             CAIRN_SOURCE_ACCESS_KEY={parent}"
+        );
         ensure!(
             belongs_to_root || self.imported_users.contains(parent.as_str()),
             "skipped, because the service account's parent user {parent} was not imported"

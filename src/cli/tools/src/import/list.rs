@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::copy::BucketPair;
+use super::disks::DiskListing;
 use super::seaweedfs;
 
 /// A listing hands over its keys in batches of about this many versions.
@@ -164,6 +165,7 @@ pub async fn source_still_lists(pair: &BucketPair, key: &str, version: &RemoteVe
 enum SourceListing<'a> {
     Ordered(Box<CrossCheckedListing<'a>>),
     Seaweedfs(seaweedfs::SeaweedfsListing<'a>),
+    Disks(DiskListing),
 }
 
 /// Streams each key of either store, with its versions in the source and in the target. The target is always listed with
@@ -172,9 +174,12 @@ pub async fn list_source_and_target(
     pair: &BucketPair,
     list_options: ImportListOptions,
 ) -> Result<impl Stream<Item = Result<(String, Vec<RemoteVersion>, Vec<RemoteVersion>)>>> {
-    let source = match pair.is_seaweedfs {
-        true => SourceListing::Seaweedfs(Box::pin(seaweedfs::SeaweedfsListing::fetch_all(pair)).await?),
-        false => SourceListing::Ordered(Box::new(CrossCheckedListing::start(pair, list_options))),
+    let source = match &pair.disks {
+        Some(disks) => SourceListing::Disks(disks.start_listing(&pair.bucket)),
+        None if pair.is_seaweedfs => {
+            SourceListing::Seaweedfs(Box::pin(seaweedfs::SeaweedfsListing::fetch_all(pair)).await?)
+        }
+        None => SourceListing::Ordered(Box::new(CrossCheckedListing::start(pair, list_options))),
     };
     let list_options = ImportListOptions { only_current: false, ..list_options };
     let target = pair.target_exists.then(|| ReadAheadListing::start(&pair.target, &pair.bucket, list_options));
@@ -184,6 +189,7 @@ pub async fn list_source_and_target(
             source_entry = match &mut source {
                 SourceListing::Ordered(keys) => keys.next().await?,
                 SourceListing::Seaweedfs(keys) => keys.next().await?,
+                SourceListing::Disks(keys) => keys.next().await?,
             };
         }
         if target_entry.is_none()

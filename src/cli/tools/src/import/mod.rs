@@ -1,5 +1,6 @@
-//! `cairn import`: copies the buckets of another S3 store, which stays online. An import can be interrupted and run
-//! again at any time, and does not resend what the target already has.
+//! `cairn import`: copies the buckets of another S3 store, which stays online, or of a stopped MinIO's directories. An
+//! import can be interrupted and run again at any time,
+//! and does not resend what the target already has.
 //!
 //! Requests that either store rejects with 429 or `SlowDown` are retried for about three minutes. `--delete` confirms
 //! with a HEAD request that the source lacks an object before it deletes the copy.
@@ -10,10 +11,13 @@ mod buckets;
 mod consent;
 mod copy;
 mod counts;
+mod deferred_policies;
+mod disks;
 mod dry_run;
 mod export;
 mod extras;
 mod identities;
+mod in_place;
 mod list;
 mod locks;
 mod objects;
@@ -21,15 +25,16 @@ mod omissions;
 mod policy;
 mod preserve;
 mod recognize;
+mod relay;
 mod repair;
 mod report;
 mod seaweedfs;
 mod settings;
-mod sort;
 mod stores;
 mod summary;
 mod treatment;
 mod unchanged;
+mod unreadable;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,8 +42,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::confirm::needs_confirmation;
+use cairn_cli_common::errln;
 use cairn_cli_common::json::print_json_or_text;
 use cairn_cli_common::store::{RemoteStore, StoreProduct, error_status, s3_error_code};
+use cairn_cli_common::terminal::escape_for_terminal;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -48,13 +55,15 @@ use tokio::sync::Semaphore;
 pub use self::arguments::ImportArgs;
 use self::arguments::{ImportKind, ImportOptions};
 use self::copy::BucketPair;
-use self::counts::ImportTotals;
+use self::counts::{FailureLog, ImportTotals};
 use self::dry_run::DryRunPlan;
+pub use self::in_place::{InPlaceImport, InPlaceProgress};
 use self::list::ImportListOptions;
 use self::objects::BucketImport;
 use self::preserve::PreservationSupport;
 use self::report::SignedImportReport;
 use self::settings::BucketSettingsImporter;
+use self::stores::ImportSource;
 
 /// Describes, for the summary, what no import copies: S3 offers no way to write it, or the import does not read it.
 const NEVER_COPIED_NOTE: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
@@ -72,23 +81,30 @@ pub fn run(args: ImportArgs) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_unboxed(args: ImportArgs) -> Result<()> {
-    let (options, is_minio) = match args.kind {
+    let (mut options, is_minio) = match args.kind {
         Some(ImportKind::Minio(options)) => (options, true),
         Some(ImportKind::S3(options)) => (options, false),
         None => (args.options, false),
     };
-    let ImportOptions { buckets, endpoint, .. } = &options;
     let report = options.report.as_ref().zip(options.signing_key.as_ref());
     let report = report.map(|(path, key)| SignedImportReport::create(path, key, options.read_all)).transpose()?;
-    let (source, target) = stores::create_source_and_target_clients(&options)?;
-    let buckets = &buckets::select_for_import(&source, buckets).await?;
-    ensure_distinct_stores(&source, &target)?;
+    let (source, target) = stores::open_source_and_target(&mut options, is_minio).await?;
+    let ImportOptions { buckets, endpoint, .. } = &options;
+    let buckets = &buckets::select_for_import(&source.store, buckets).await?;
+    ensure_distinct_stores(&source.store, &target)?;
     match target.list_bucket_names().await {
         Err(error) if s3_error_code(&error) != Some("AccessDenied") => return Err(error.context(target.endpoint())),
         _ => {}
     }
-    let counts =
-        Arc::new(ImportTotals { dry_run_plan: options.dry_run.then(DryRunPlan::default), ..ImportTotals::default() });
+    let counts = Arc::new(ImportTotals {
+        dry_run_plan: options.dry_run.then(DryRunPlan::default),
+        // A failure that the directories cause will not go away, so each must be named.
+        failure_log: source
+            .disks
+            .is_some()
+            .then(|| FailureLog { takes_only_overflow: true, write: Box::new(print_failure) }),
+        ..ImportTotals::default()
+    });
     counts.omissions.add(NEVER_COPIED_NOTE);
     if !is_minio {
         counts.omissions.add("users, their keys and their policies");
@@ -115,7 +131,7 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
                 counts.record_failure(format!("{}: {error:#}", pair.bucket));
             }
         }
-        let summary = json!({ "source": source.endpoint(), "target": target.endpoint(), "buckets": buckets, "with_identities": is_minio });
+        let summary = json!({ "source": source.store.endpoint(), "target": target.endpoint(), "buckets": buckets, "with_identities": is_minio });
         report_totals = Some(report.sign_and_save(summary, &counts)?);
     }
     bar.finish_and_clear();
@@ -139,9 +155,13 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     Ok(())
 }
 
+fn print_failure(description: &str) {
+    errln!("{}", escape_for_terminal(description));
+}
+
 /// Imports the identities and buckets. Returns the buckets that did not fail, and the progress line.
 async fn import_all(
-    source: &Arc<RemoteStore>,
+    source: &ImportSource,
     target: &Arc<RemoteStore>,
     buckets: &[String],
     options: &ImportOptions,
@@ -164,6 +184,9 @@ async fn import_all(
             Err(error) => counts.record_failure(format!("{bucket}: {error:#}")),
         }
     }
+    if let Some(disks) = &source.disks {
+        disks.record_findings(counts).await;
+    }
     Ok((pairs, bar))
 }
 
@@ -180,7 +203,7 @@ fn ensure_distinct_stores(source: &RemoteStore, target: &RemoteStore) -> Result<
 
 /// Imports one bucket with its settings.
 async fn import_bucket(
-    source: &Arc<RemoteStore>,
+    source: &ImportSource,
     target: &Arc<RemoteStore>,
     bucket: &str,
     options: &ImportOptions,
@@ -189,14 +212,16 @@ async fn import_bucket(
     bar: &ProgressBar,
 ) -> Result<BucketPair> {
     let ImportOptions { workers, delete, overwrite, without_settings, quick, repair, .. } = *options;
+    let ImportSource { store: source, disks, deferred_policies } = source;
     let product = source.probe_bucket(bucket).await.context("cannot list the bucket in the source")?;
     let product = if is_minio { StoreProduct::Minio } else { product };
-    if product == StoreProduct::Minio {
+    if product == StoreProduct::Minio && disks.is_none() {
         counts.omissions.add(HIDDEN_BY_MINIO_NOTE);
         counts.is_from_minio.store(true, Relaxed);
     }
     let mut settings = BucketSettingsImporter::new(source, target, bucket, overwrite, is_minio);
     settings.dry_run_plan = counts.dry_run_plan.as_ref();
+    settings.deferred_policies = deferred_policies.as_deref();
     if !without_settings {
         settings.create_bucket_and_early_settings(options.any_owner).await?;
     }
@@ -220,6 +245,7 @@ async fn import_bucket(
     }
     let pair = BucketPair {
         source: source.clone(),
+        disks: disks.clone(),
         target: target.clone(),
         bucket: bucket.to_owned(),
         target_exists,
@@ -247,6 +273,7 @@ async fn import_bucket(
         delete,
         quick,
         repair,
+        owns_target: deferred_policies.is_some(),
         has_opaque_etags,
         worker_permits,
     };

@@ -18,6 +18,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::copy::{BucketPair, OverwriteGuard};
 use super::counts::ImportTotals;
+use super::disks::UNREADABLE_CODE;
 use super::dry_run::ImportAction;
 use super::list::{ImportListOptions, RemoteVersion, list_source_and_target, source_still_lists};
 use super::preserve::{PreservationSupport, without_outranked_lineages};
@@ -41,6 +42,8 @@ pub(super) struct BucketImport {
     pub delete: bool,
     pub quick: bool,
     pub repair: bool,
+    /// Whether no client has reached the target yet, so that all its versions come from this import.
+    pub owns_target: bool,
     /// Whether either bucket uses SSE-KMS, whose ETags are not MD5 hashes and cannot be compared.
     pub has_opaque_etags: bool,
     pub worker_permits: Arc<Semaphore>,
@@ -87,7 +90,10 @@ impl BucketImport {
                 let permit = self.worker_permits.clone().acquire_owned().await?;
                 let bucket_import = self.clone();
                 copy_tasks.spawn(async move {
-                    Box::pin(bucket_import.import_key(&key, &versions, &target_versions)).await;
+                    let readable = bucket_import.record_and_remove_unreadable(&key, versions, target_versions).await;
+                    if let Some((versions, target_versions)) = readable {
+                        Box::pin(bucket_import.import_key(&key, &versions, &target_versions)).await;
+                    }
                     drop(permit);
                 });
             }
@@ -282,7 +288,7 @@ impl BucketImport {
                     Some("PreconditionFailed") => {
                         return Err(error.context("the target object was modified during the import"));
                     }
-                    Some("AccessDenied") => return Err(error),
+                    Some("AccessDenied" | UNREADABLE_CODE) => return Err(error),
                     _ if attempt == MAX_COPY_ATTEMPTS || is_throttled(&error) => return Err(error),
                     _ => false,
                 },

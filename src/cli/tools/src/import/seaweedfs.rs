@@ -11,13 +11,13 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::sort::{JsonRunMerger, JsonSpillSorter};
 use cairn_cli_common::store::RemoteStore;
 use serde::{Deserialize, Serialize};
 
 use super::copy::BucketPair;
 use super::list::{BucketLister, RemoteKeyVersions, RemoteVersion};
 use super::settings::fetch_is_versioned;
-use super::sort::{JsonRunMerger, JsonSpillSorter};
 
 /// How many entries are sorted in memory: about 70 MB with keys of 100 bytes.
 const ENTRIES_PER_RUN: usize = 250_000;
@@ -61,7 +61,7 @@ impl<'a> SeaweedfsListing<'a> {
         if is_versioned {
             list_versions_by_folder(&pair.source, &pair.bucket, add).await?;
         }
-        Ok(Self { pair, sorted: sorter.finish()?, is_versioned })
+        Ok(Self { pair, sorted: sorter.finish(), is_versioned })
     }
 
     /// Returns the next object key with its versions, or `None` at the end.

@@ -10,6 +10,7 @@ use cairn_gateway_protocol::acl::EXACT_OWNER_HEADER;
 use cairn_gateway_protocol::xml::{XmlElement, validate_event_name};
 use http::{HeaderMap, HeaderValue, Method};
 
+use super::deferred_policies::DeferredPolicies;
 use super::dry_run::{self, DryRunPlan, ImportAction};
 use super::export::normalize_policy;
 use super::policy::translate_minio_policy;
@@ -42,6 +43,8 @@ pub struct BucketSettingsImporter<'a> {
     pub target_exists: bool,
     /// In a dry run, receives the changes in place of the target.
     pub dry_run_plan: Option<&'a DryRunPlan>,
+    /// Takes the bucket's policy, once the target has accepted it.
+    pub deferred_policies: Option<&'a DeferredPolicies>,
     is_minio: bool,
     /// The versioning configuration to apply after all versions have been copied.
     final_versioning: Option<Bytes>,
@@ -66,6 +69,7 @@ impl<'a> BucketSettingsImporter<'a> {
             replaced: BTreeSet::new(),
             target_exists: true,
             dry_run_plan: None,
+            deferred_policies: None,
             is_minio,
             final_versioning: None,
         }
@@ -276,13 +280,20 @@ impl<'a> BucketSettingsImporter<'a> {
         let headers = content_md5_headers(document)?;
         let request =
             RemoteRequest { method: Method::PUT, bucket: self.bucket, query, headers, ..RemoteRequest::default() };
-        self.target.send_with_retries(&request, document).await.map(drop)
+        self.target.send_with_retries(&request, document).await?;
+        match self.deferred_policies.filter(|_| subresource == "policy") {
+            Some(deferred) => deferred.lift(self.target, self.bucket).await,
+            None => Ok(()),
+        }
     }
 
     async fn put_or_record_problem(&mut self, subresource: &'static str, document: &[u8]) -> bool {
         let result = self.put_or_plan_setting(subresource, document).await;
         if let Err(error) = &result {
-            self.problems.push(format!("{subresource}: {error}"));
+            let lacks_target = subresource == "notification" && s3_error_code(error) == Some("InvalidArgument");
+            let remedy =
+                if lacks_target { "; create its event targets, as docs/reference/events.md shows" } else { "" };
+            self.problems.push(format!("{subresource}: {error}{remedy}"));
         }
         result.is_ok()
     }

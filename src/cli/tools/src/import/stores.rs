@@ -2,17 +2,57 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use cairn_cli_common::place::looks_remote;
 use cairn_cli_common::store::RemoteStore;
+use cairn_cli_minio_disks::MinioDisks;
+use cairn_storage_base::runtime;
 
 use super::arguments::ImportOptions;
+use super::deferred_policies::DeferredPolicies;
+use super::disks::DiskSource;
 
-/// Creates the clients of the source and the target. Sends no request.
-pub(super) fn create_source_and_target_clients(
-    options: &ImportOptions,
-) -> Result<(Arc<RemoteStore>, Arc<RemoteStore>)> {
-    Ok((Arc::new(create_source_client(options)?), Arc::new(options.endpoint.to_import_target()?.create_client()?)))
+/// The store that an import reads.
+#[derive(Clone)]
+pub(super) struct ImportSource {
+    pub store: Arc<RemoteStore>,
+    /// MinIO's directories, if `store` stands for them.
+    pub disks: Option<Arc<DiskSource>>,
+    /// Present if no client can reach the target until the import has ended.
+    pub deferred_policies: Option<Arc<DeferredPolicies>>,
+}
+
+impl ImportSource {
+    /// MinIO's root user is taken to have the name in `CAIRN_SOURCE_ACCESS_KEY`, or else that of the target's user.
+    pub fn for_disks(disks: DiskSource, target: &RemoteStore) -> Result<Self> {
+        let disks = Arc::new(disks);
+        let root_name =
+            std::env::var("CAIRN_SOURCE_ACCESS_KEY").unwrap_or_else(|_| target.credentials().access_key.into());
+        let store = RemoteStore::in_process(disks.clone(), (root_name, String::new()), String::new())?;
+        Ok(Self { store: Arc::new(store), disks: Some(disks), deferred_policies: None })
+    }
+}
+
+/// Creates the clients of the source and the target, and leaves only buckets in `options`. Sends no request.
+pub(super) async fn open_source_and_target(
+    options: &mut ImportOptions,
+    is_minio: bool,
+) -> Result<(ImportSource, Arc<RemoteStore>)> {
+    let directories = options.take_directories()?;
+    let create_target = || options.endpoint.to_import_target()?.create_client().map(Arc::new);
+    if directories.is_empty() {
+        return Ok((
+            ImportSource { store: Arc::new(create_source_client(options)?), disks: None, deferred_policies: None },
+            create_target()?,
+        ));
+    }
+    ensure!(is_minio, "only `cairn import minio` reads directories");
+    ensure!(!options.seaweedfs, "--seaweedfs does not apply to directories");
+    let target = create_target()?;
+    let label = directories.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ");
+    let disks = runtime::spawn_blocking(move || MinioDisks::open(&directories, std::env::temp_dir())).await??;
+    let source = ImportSource::for_disks(DiskSource::new(Arc::new(disks), label, options.without_settings), &target)?;
+    Ok((source, target))
 }
 
 fn create_source_client(ImportOptions { url, source_region, endpoint, .. }: &ImportOptions) -> Result<RemoteStore> {

@@ -1,0 +1,91 @@
+//! The versions of a key, as the drives have agreed on them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::checksum::StoredChecksum;
+use crate::drive::{Drive, FileStamp};
+use crate::layout::IMPORT_OVER_S3;
+use crate::metadata::{ObjectEncoding, ObjectLayout, VersionAttributes};
+
+/// The remedy for data that too few drives have.
+pub const RESTORE_DRIVES: &str = "add any missing drive, or else restore it from a backup";
+
+pub struct StoredVersion {
+    /// The version id as S3 shows it.
+    pub id: String,
+    /// Nanoseconds since 1970.
+    pub modified_ns: u64,
+    pub state: VersionState,
+}
+
+pub enum VersionState {
+    Object(Arc<StoredObject>),
+    DeleteMarker,
+    /// The metadata cannot be read. Holds the cause and the remedy.
+    Unreadable(String),
+}
+
+/// An object version whose metadata is known.
+pub struct StoredObject {
+    /// The key's directory on each drive.
+    pub(crate) directory: Arc<str>,
+    pub(crate) layout: ObjectLayout,
+    pub(crate) attributes: VersionAttributes,
+    pub(crate) shards: Vec<ShardLocation>,
+}
+
+/// The place of one shard of each block.
+pub struct ShardLocation {
+    pub drive: Arc<Drive>,
+    /// Counted from 0. The data shards come first.
+    pub index: usize,
+    /// The position in `xl.meta`, and the state of that file to which it applies. `None` for part files.
+    pub inline: Option<(Range<u64>, FileStamp)>,
+}
+
+impl StoredObject {
+    /// The length in bytes.
+    pub fn size(&self) -> u64 {
+        self.part_sizes().sum()
+    }
+
+    pub fn part_sizes(&self) -> impl Iterator<Item = u64> {
+        self.layout.parts.iter().map(|part| part.len)
+    }
+
+    /// The ETag, metadata, tags and locks, by lower-case header name.
+    pub fn headers(&self) -> &[(String, Vec<u8>)] {
+        &self.attributes.headers
+    }
+
+    /// Returns one of [`Self::headers`], or the empty string if it is missing or is not UTF-8.
+    pub fn header_text(&self, name: &str) -> &str {
+        let header = self.headers().iter().find(|(other, _)| other == name);
+        header.and_then(|(_, value)| str::from_utf8(value).ok()).unwrap_or_default()
+    }
+
+    /// Returns the S3 checksum, if the object was uploaded with one.
+    ///
+    /// # Errors
+    /// It has an unknown encoding.
+    pub fn checksum(&self) -> anyhow::Result<Option<StoredChecksum<'_>>> {
+        // The checksum of an encrypted object is encrypted too.
+        let is_readable = !self.attributes.checksum.is_empty() && self.layout.encoding != ObjectEncoding::Encrypted;
+        is_readable.then(|| StoredChecksum::parse(&self.attributes.checksum)).transpose()
+    }
+
+    /// Checks that the drives can hold the content at all, without reading it.
+    ///
+    /// # Errors
+    /// The object is encrypted, tiered, or compressed in an unknown way.
+    pub fn check_supported(&self) -> anyhow::Result<()> {
+        let obstacle = match self.layout.encoding {
+            _ if self.attributes.is_tiered => "its data is in a remote tier",
+            ObjectEncoding::Encrypted => "it is encrypted",
+            ObjectEncoding::UnknownCompression => "it is compressed in an unknown format",
+            ObjectEncoding::Plain | ObjectEncoding::S2 => return Ok(()),
+        };
+        anyhow::bail!("{obstacle}; {IMPORT_OVER_S3}")
+    }
+}
