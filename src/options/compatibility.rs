@@ -10,9 +10,9 @@ use super::{OnOff, section};
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct CompatibilityArgs {
-    /// Allow every CORS origin and ignore canned ACLs, as MinIO does [default: off]
+    /// Allow every CORS origin and ignore canned ACLs, as MinIO does [default: off, unless it replaces MinIO]
     ///
-    /// The default is on under the name `minio`, and with --import-minio. Read only when the cluster is formed.
+    /// A server replaces MinIO under the name `minio`, or with --import-minio. Read only when the cluster is formed.
     /// Change it later with `cairn config set minio-defaults`.
     #[arg(long, env = "CAIRN_MINIO_DEFAULTS", value_name = "on|off", help_heading = section::S3)]
     pub minio_defaults: Option<OnOff>,

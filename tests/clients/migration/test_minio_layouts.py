@@ -1,10 +1,11 @@
 """Imports a real MinIO's directories in each layout, whole and damaged. CAIRN_IMPORT_SEED varies the data."""
 
 import concurrent.futures
+import hashlib
+import io
 import json
 import os
 import random
-import shutil
 import time
 
 import pytest
@@ -63,34 +64,39 @@ def test_several_erasure_sets_are_merged(tmp_path):
 
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_minio_was_killed_during_uploads(tmp_path, layout):
-    def upload(number):
+    """MinIO itself is undecided about a write that reached half of the drives, so the clients' record decides."""
+
+    def upload_until_killed(number):
         chance = random.Random(SEED + number)
         s3 = minio_contents.writer(minio)
-        with pytest.raises((BotoCoreError, ClientError)):
-            while True:
-                bucket, key = chance.choice(["plain", "versioned"]), f"busy/{chance.randrange(8)}"
-                if chance.random() < 0.1:
-                    minio_contents.put_parts(s3, chance, bucket, key)
-                minio_contents.put(s3, chance, bucket, key)
-                done.append(key)
+        while True:
+            at = {"Bucket": chance.choice(["plain", "versioned"]), "Key": f"busy/{number}/{chance.randrange(2)}"}
+            body = chance.randbytes(chance.choice([*minio_contents.SIZES, 9 * MIB]))
+            write = (*at.values(), hashlib.sha256(body).hexdigest())
+            try:
+                s3.upload_fileobj(io.BytesIO(body), **at)
+            except (BotoCoreError, ClientError):
+                return write
+            acknowledged.append(write)
 
-    done = []
-    killed, restarted = tmp_path / "killed", tmp_path / "restarted"
-    killed.mkdir()
-    with (
-        concurrent.futures.ThreadPoolExecutor() as pool,
-        running_minio(killed, ROOT, *(killed / volume for volume in LAYOUTS[layout])) as minio,
-    ):
-        minio_contents.fill(minio, killed, SEED)
-        uploads = [pool.submit(upload, number) for number in range(6)]
-        eventually(lambda: len(done) > 60)
-    for future in uploads:
-        future.result()
-    shutil.copytree(killed, restarted)
-    with running_minio(restarted, ROOT, *(restarted / volume for volume in LAYOUTS[layout])) as minio:
-        eventually(lambda: minio_contents.mc(minio, restarted, "admin user info old reader", ok=None))
+    acknowledged = []
+    volumes = [tmp_path / volume for volume in LAYOUTS[layout]]
+    with concurrent.futures.ThreadPoolExecutor(6) as pool, running_minio(tmp_path, ROOT, *volumes) as minio:
+        minio_contents.fill(minio, tmp_path, SEED)
         contents = read_everything(minio)
-    check_import(killed, "imported", LAYOUTS[layout], contents)
+        uploads = [pool.submit(upload_until_killed, number) for number in range(6)]
+        eventually(lambda: len(acknowledged) > 60)
+    interrupted = [upload.result() for upload in uploads]
+    with empty_target(tmp_path) as target:
+        run_import(target, *volumes)
+        imported = read_everything(target.service)
+    for bucket, key in {write[:2] for write in acknowledged + interrupted}:
+        histories = [
+            [write[2] for write in reversed(writes) if write[:2] == (bucket, key)][: 1 if bucket == "plain" else None]
+            for writes in (acknowledged, acknowledged + interrupted)
+        ]
+        assert [version["sha256"] for version in imported[bucket]["versions"].pop(key, [])] in histories, key
+    assert imported == contents
 
 
 def test_compressed_objects_are_read_and_encrypted_ones_and_identities_are_named(tmp_path):
