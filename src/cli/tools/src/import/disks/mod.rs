@@ -3,6 +3,7 @@
 //! They supply listings and identities directly. For objects and settings they respond to the importer's requests as
 //! MinIO would, so that both sources share all the code that copies and compares.
 
+mod buffers;
 mod cache;
 mod error;
 mod headers;

@@ -2,11 +2,9 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
 use cairn_cli_common::store::StoreTransport;
 use cairn_cli_minio_disks::{ContentReader, StoredObject};
 use cairn_gateway_protocol::xml::XmlDocument;
@@ -118,7 +116,7 @@ impl DiskSource {
         let mut headers = response_headers(&object, part);
         headers.try_insert(header::CONTENT_LENGTH, (range.end - range.start).into())?;
         let mut response = Response::new(match head.method {
-            Method::GET => stream_content(ContentReader::new(object, range)?, self.has_reconstructed.clone()).await?,
+            Method::GET => stream_content(self, ContentReader::new(object, range)?).await?,
             _ => Body::default(),
         });
         *response.headers_mut() = headers;
@@ -160,15 +158,18 @@ fn requested_range(object: &StoredObject, part: Option<usize>, range: Option<&He
 }
 
 /// Reads the first block, so that most unreadable objects fail before the target sees a request.
-async fn stream_content(reader: ContentReader, has_reconstructed: Arc<AtomicBool>) -> Result<Body> {
+async fn stream_content(source: &DiskSource, reader: ContentReader) -> Result<Body> {
+    let has_reconstructed = source.has_reconstructed.clone();
+    let buffers = source.buffers.clone();
     let read_block = move |mut reader: ContentReader| {
         let has_reconstructed = has_reconstructed.clone();
-        async move {
-            let read = runtime::spawn_blocking(move || reader.read_next_block().map(|block| (block, reader)));
-            let (block, reader) = read.await??;
+        let buffers = buffers.clone();
+        let read = runtime::spawn_blocking(move || {
+            let block = buffers.hand_over(reader.read_next_block()?.unwrap_or_default());
             has_reconstructed.fetch_or(reader.has_reconstructed(), Relaxed);
-            anyhow::Ok((Bytes::from(block.unwrap_or_default()), Some(reader).filter(|reader| !reader.is_finished())))
-        }
+            anyhow::Ok((block, Some(reader).filter(|reader| !reader.is_finished())))
+        });
+        async move { read.await? }
     };
     let (first, reader) = read_block(reader).await?;
     if reader.is_none() {

@@ -10,6 +10,7 @@ use cairn_storage_base::runtime;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 
+use super::buffers::BlockBuffers;
 use super::cache::{SharedVersions, VersionCache};
 use super::headers::to_listed_version;
 use super::identities;
@@ -32,6 +33,7 @@ pub struct DiskSource {
     /// Lines for "Not copied" that listings have found.
     omissions: Mutex<Vec<String>>,
     pub(super) has_reconstructed: Arc<AtomicBool>,
+    pub(super) buffers: BlockBuffers,
 }
 
 /// The keys of a bucket. It ends with `None`, so that a thread which panicked does not pass for the end.
@@ -57,6 +59,7 @@ impl DiskSource {
             settings: Mutex::default(),
             omissions: Mutex::default(),
             has_reconstructed: Arc::default(),
+            buffers: BlockBuffers::default(),
         }
     }
 
