@@ -29,7 +29,7 @@ pub struct CompletedImport {
     pub last_check: Option<MinioFilesCheck>,
 }
 
-/// What MinIO's files were found to be, which holds as long as their activity stamp stays the same.
+/// The result of a scan of MinIO's files. It holds as long as their activity stamp stays the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MinioFilesCheck {
     pub activity_stamp: u64,

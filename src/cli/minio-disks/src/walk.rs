@@ -16,7 +16,7 @@ use crate::metadata::{LEGACY_METADATA_FILE, METADATA_FILE};
 /// S3's limit on a key, in bytes. It also limits the depth of the walk.
 const MAX_KEY_LEN: usize = 1024;
 
-/// What a drive has under a name.
+/// A key or an unreadable folder on one drive.
 pub enum WalkFinding {
     /// A directory that has, or may have, the metadata of a key.
     Key(String),

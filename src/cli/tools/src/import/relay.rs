@@ -11,7 +11,7 @@ use reqwest::{Body, Response};
 
 use super::disks::UnreadableOnDisk;
 
-/// What is known about the bytes that have passed so far.
+/// The hash of the bytes that have passed so far, and any error in reading them.
 #[derive(Clone, Default)]
 pub struct RelayedBody(Arc<Mutex<RelayState>>);
 
