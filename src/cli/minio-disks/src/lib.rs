@@ -1,6 +1,6 @@
 //! Reads the data directories of a stopped MinIO. All calls block, and none writes to a directory.
 //!
-//! The reader follows MinIO's `docs/bucket/versioning/DESIGN.md` and the files that its releases of August 2023 to
+//! The reader follows MinIO's "Bucket Versioning Design Guide" and the files that its releases of August 2023 to
 //! January 2025 write. It refuses any other format by name.
 //!
 //! MinIO spreads its drives over pools, and each pool over erasure sets. An object lives in one set. On each of its
