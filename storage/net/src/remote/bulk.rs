@@ -1,39 +1,38 @@
-//! Dedicated HTTP/1.1 connections for long uploads, shared by the disks of a node.
+//! Dedicated HTTP/1.1 connections for long uploads and downloads, shared by the disks of a node.
 //!
-//! Over HTTP/2, one task encrypts all uploads to a disk, and each upload waits for flow control. A dedicated connection
-//! is driven by the upload's own task instead. It is only a shortcut: an upload never waits for one, and the HTTP/2
-//! connection detects a dead node. Downloads gain nothing from it; see docs/design.md.
+//! Over HTTP/2, one task encrypts and decrypts all transfers of a disk, and each upload waits for flow control. A
+//! dedicated connection is driven by the transfer's own task instead. It is only a shortcut: a transfer never waits for
+//! one, and the HTTP/2 connection detects a dead node.
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_storage_base::runtime;
-use futures::FutureExt;
-use futures::future::{BoxFuture, Fuse, FusedFuture};
-use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use cairn_storage_base::buffer::BUFFER_LEN;
+use cairn_storage_base::{memory, runtime};
+use http::{Request, StatusCode};
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::client::TlsStream;
 
 use super::call::MAX_ERROR_TEXT_LEN;
 use super::connection::{CONNECT_TIMEOUT, NodeConnection, NodeConnector, TransportError, format_error_chain};
+use super::http1;
 use crate::wire::auth::AuthChallenge;
 use crate::wire::protocol::{RpcProtocol, STREAM_WINDOW};
-use crate::wire::tls::MEMBER_DNS_NAME;
-use crate::wire::{MultiBufferBody, RpcSigner, path};
+use crate::wire::tls::TLS_READ_BUFFER_LEN;
+use crate::wire::{RpcSigner, path};
 
 /// Uploads of at least this many bytes, which exceed an HTTP/2 stream's window, use a dedicated connection if one is idle.
 pub(super) const MIN_DEDICATED_UPLOAD_LEN: usize = STREAM_WINDOW as usize + 1;
-/// Maximum number of dedicated connections that the uploads to one disk occupy, so that a slow disk leaves the rest.
+/// The same for downloads, in bytes. The reads of slow clients are shorter, so a crowd of them occupies no connection.
+pub(super) const MIN_DEDICATED_DOWNLOAD_LEN: usize = 2 * BUFFER_LEN;
+/// Maximum number of dedicated connections that the transfers of one disk occupy, so that a slow disk leaves the rest.
 pub(super) const MAX_CONNECTIONS_PER_DISK: usize = 16;
 /// Maximum number of dedicated connections to one node.
 pub(super) const MAX_CONNECTIONS_PER_NODE: usize = 48;
@@ -64,19 +63,13 @@ pub(super) struct BulkPool {
 
 /// A connection that carries one request at a time. Dropping it closes it.
 pub(super) struct BulkConnection {
-    pub(super) transport: BulkTransport,
+    pub(super) stream: Box<TlsStream<BufReader<TcpStream>>>,
     pub(super) signer: RpcSigner,
     peer: SocketAddr,
     /// The HTTP/2 connection beside which this one was opened. Both are discarded together, because whatever broke that
     /// one may have broken this one too.
     origin: Weak<NodeConnection>,
     _slots: [OwnedSemaphorePermit; 2],
-}
-
-pub(super) struct BulkTransport {
-    sender: http1::SendRequest<MultiBufferBody>,
-    /// Does the connection's I/O, and is polled only during an exchange.
-    driver: Fuse<BoxFuture<'static, hyper::Result<()>>>,
 }
 
 impl NodeBulkConnections {
@@ -129,7 +122,7 @@ impl BulkPool {
             match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(connection) => pool.return_connection(connection),
                 Err(cause) => {
-                    tracing::debug!(%peer, error = format_error_chain(&*cause), "failed to open a dedicated connection for uploads");
+                    tracing::debug!(%peer, error = format_error_chain(&*cause), "failed to open a dedicated connection");
                     sleep(RETRY_DELAY).await;
                 }
             }
@@ -140,9 +133,7 @@ impl BulkPool {
 
     /// Keeps a connection whose last exchange succeeded.
     pub(super) fn return_connection(&self, connection: BulkConnection) {
-        if !connection.transport.driver.is_terminated() {
-            self.node.idle.lock().push((connection, Instant::now()));
-        }
+        self.node.idle.lock().push((connection, Instant::now()));
     }
 }
 
@@ -153,17 +144,16 @@ impl BulkConnection {
         origin: Weak<NodeConnection>,
         slots: [OwnedSemaphorePermit; 2],
     ) -> Result<Self, TransportError> {
-        let stream = connector.connect_tls(peer, RpcProtocol::Http1).await?;
+        let read_buffer_len = memory::scale_to_budget(BUFFER_LEN, TLS_READ_BUFFER_LEN);
+        let mut stream = connector.connect_tls(peer, RpcProtocol::Http1, read_buffer_len).await?;
         set_silence_timeout(stream.get_ref().0.get_ref())?;
-        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-        let mut transport = BulkTransport { sender, driver: driver.boxed().fuse() };
-        let request = Request::get(path::CHALLENGE).body(MultiBufferBody::new(Vec::new()))?;
-        let response = transport.send_request(request).await?;
+        let request = Request::get(path::CHALLENGE).body(Vec::new())?;
+        let response = http1::exchange(&mut stream, request, MAX_ERROR_TEXT_LEN).await?;
         if response.status() != StatusCode::OK {
             return Err(format!("the node returned status {} instead of its challenge", response.status()).into());
         }
-        let signer = connector.new_signer(AuthChallenge::try_from(&response.body()[..])?);
-        Ok(Self { transport, signer, peer, origin, _slots: slots })
+        let signer = connector.new_signer(AuthChallenge::try_from(&response.body().concat()[..])?);
+        Ok(Self { stream, signer, peer, origin, _slots: slots })
     }
 }
 
@@ -172,26 +162,4 @@ fn set_silence_timeout(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))
-}
-
-impl BulkTransport {
-    /// Sends a request and reads the whole response, whose body may have up to [`MAX_ERROR_TEXT_LEN`] bytes.
-    pub(super) async fn send_request(
-        &mut self,
-        mut request: Request<MultiBufferBody>,
-    ) -> Result<Response<Bytes>, TransportError> {
-        request.headers_mut().insert(header::HOST, HeaderValue::from_static(MEMBER_DNS_NAME));
-        let Self { sender, driver } = self;
-        let mut exchange = pin!(async {
-            sender.ready().await?;
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            Ok(Response::from_parts(head, Limited::new(body, MAX_ERROR_TEXT_LEN).collect().await?.to_bytes()))
-        });
-        std::future::poll_fn(|context| {
-            // A driver that ends is dropped, which fails the exchange unless its response is complete.
-            let _ = driver.poll_unpin(context);
-            exchange.as_mut().poll(context)
-        })
-        .await
-    }
 }

@@ -149,10 +149,13 @@ impl NodeConnector {
         match self.protocol {
             RpcProtocol::Plain => RequestSender::handshake_http1(connect_tcp(address).await?).await,
             RpcProtocol::Http1 => {
-                RequestSender::handshake_http1(self.connect_tls(address, RpcProtocol::Http1).await?).await
+                RequestSender::handshake_http1(
+                    self.connect_tls(address, RpcProtocol::Http1, TLS_READ_BUFFER_LEN).await?,
+                )
+                .await
             }
             RpcProtocol::Http2 => {
-                let mut stream = self.connect_tls(address, RpcProtocol::Http2).await?;
+                let mut stream = self.connect_tls(address, RpcProtocol::Http2, TLS_READ_BUFFER_LEN).await?;
                 // Wait for the node's SETTINGS frame or a TLS alert. The HTTP/2 library would discard the alert.
                 stream.fill_buf().await?;
                 RequestSender::handshake_http2(stream, address).await
@@ -170,8 +173,9 @@ impl NodeConnector {
         &self,
         address: SocketAddr,
         protocol: RpcProtocol,
+        read_buffer_len: usize,
     ) -> Result<Box<TlsStream<BufReader<TcpStream>>>, TransportError> {
-        let stream = BufReader::with_capacity(TLS_READ_BUFFER_LEN, connect_tcp(address).await?);
+        let stream = BufReader::with_capacity(read_buffer_len, connect_tcp(address).await?);
         let name = ServerName::try_from(self.server_name.clone())?;
         let tls = self.credentials.tls_config_renewing_if_due(now_ms()).client_config(protocol.alpn());
         let mut stream = Box::new(TlsConnector::from(tls).connect(name, stream).await?);

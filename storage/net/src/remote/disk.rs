@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::call::{RpcBody, RpcResponse};
+use super::transfer::ChunkTransfer;
 use super::{RpcClient, RpcError};
 use crate::wire::{message, path};
 
@@ -75,7 +76,8 @@ impl DiskService for RemoteDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         async move {
             let target = path::chunk(self.id, &id);
-            self.remote.upload_chunk(self.id, &self.address()?, &target, data, CHUNK_TIMEOUT).await?;
+            let upload = ChunkTransfer::Upload(data);
+            self.remote.transfer_chunk(self.id, &self.address()?, &target, upload, CHUNK_TIMEOUT).await?;
             Ok(())
         }
         .boxed()
@@ -84,7 +86,9 @@ impl DiskService for RemoteDisk {
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
         async move {
             let target = path::chunk_range(self.id, &id, &range);
-            let response = self.call(Method::GET, &target, RpcBody::Empty, CHUNK_TIMEOUT).await?;
+            let download = ChunkTransfer::Download { len: range.len() };
+            let response =
+                self.remote.transfer_chunk(self.id, &self.address()?, &target, download, CHUNK_TIMEOUT).await?;
             let buffers = response.read_buffers(range.len()).await?;
             if buffers.iter().map(Bytes::len).sum::<usize>() != range.len() {
                 return Err(RpcError::Unreachable("the response was truncated".to_owned()).into());

@@ -7,6 +7,7 @@ pub(crate) mod call;
 mod changes;
 mod connection;
 mod disk;
+mod http1;
 mod http3;
 mod level;
 mod meta;
@@ -15,7 +16,7 @@ mod ranges;
 mod recovered;
 mod report;
 pub mod seeds;
-mod upload;
+mod transfer;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU32;
@@ -501,8 +502,8 @@ mod harness;
 mod transport_tests;
 
 #[cfg(test)]
-#[path = "upload_test.rs"]
-mod upload_tests;
+#[path = "transfer_test.rs"]
+mod transfer_tests;
 
 #[cfg(test)]
 #[path = "certificates_test.rs"]

@@ -1,5 +1,5 @@
 //! Connection pool. An HTTP/1.1 request has a connection to itself. With HTTP/2 and HTTP/3, the requests of one class
-//! (lane) to a node share a connection. With HTTP/2, a node also has dedicated connections for long uploads (`bulk`).
+//! (lane) to a node share a connection. With HTTP/2, a node also has dedicated connections for long transfers (`bulk`).
 //!
 //! reqwest cannot replace this pool: it keeps one multiplexed connection per host, and its HTTP/3 support is unstable.
 

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::harness::{LONG_TIMEOUT, serve, start_proxy, wait_until};
+use super::transfer::ChunkTransfer;
 use super::*;
 use crate::server::RpcServer;
 
@@ -59,6 +60,7 @@ async fn start_server(protocol: RpcProtocol) -> (RpcServer, Caller) {
     let router = Router::new()
         .route("/stall", any(stall))
         .route("/hash", any(hash))
+        .route("/noise", get(async || NOISE.slice(..bulk::MIN_DEDICATED_DOWNLOAD_LEN)))
         .route("/too-long", any(too_long))
         .route("/refuse", any((StatusCode::SERVICE_UNAVAILABLE, [(message::ERROR_HEADER, "busy")], "too much")))
         .layer(axum::middleware::map_request(count))
@@ -70,10 +72,16 @@ impl Caller {
     async fn upload(&self, target: &str, len: usize) -> Result<Vec<u8>, RpcError> {
         let pieces = vec![NOISE.slice(..1), NOISE.slice(1..len)];
         self.remote
-            .upload_chunk(self.disk, &self.address.to_string(), target, pieces, LONG_TIMEOUT)
+            .transfer_chunk(self.disk, &self.address.to_string(), target, ChunkTransfer::Upload(pieces), LONG_TIMEOUT)
             .await?
             .read_bytes(100)
             .await
+    }
+
+    async fn download(&self, target: &str, len: usize) -> Result<Vec<u8>, RpcError> {
+        let address = self.address.to_string();
+        let download = ChunkTransfer::Download { len };
+        self.remote.transfer_chunk(self.disk, &address, target, download, LONG_TIMEOUT).await?.read_bytes(len).await
     }
 
     async fn upload_intact(&self, len: usize) {
@@ -124,6 +132,38 @@ async fn the_uploads_to_72_disks_of_a_node_share_a_dedicated_connection() {
     }
     assert_eq!(caller.dedicated_request_count(), before.0 + 72);
     assert_eq!(caller.observed.connections.load(SeqCst), before.1 + 72, "only each disk's HTTP/2 connection is new");
+}
+
+#[tokio::test]
+async fn long_downloads_keep_their_dedicated_connection_after_an_error_and_short_ones_use_http2() {
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
+    caller.warm_up().await;
+    let requests = caller.dedicated_request_count();
+    let len = bulk::MIN_DEDICATED_DOWNLOAD_LEN;
+    for len in [len - 1, len, len, len] {
+        let refused = caller.download("/refuse", len).await;
+        assert!(matches!(&refused, Err(RpcError::Typed { code, .. }) if code == "busy"), "{refused:?}");
+    }
+    assert!(caller.download("/noise", len).await.unwrap() == NOISE[..len]);
+    assert_eq!(caller.dedicated_request_count(), requests + 4);
+    assert_eq!(caller.download("/too-long", len).await.unwrap(), noise(1), "it is repeated over HTTP/2");
+}
+
+#[tokio::test]
+async fn eight_downloads_from_one_disk_get_a_connection_each() {
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
+    let is_each_dedicated = async || {
+        let before = caller.dedicated_request_count();
+        let downloads = join_all((0..8).map(|_| caller.download("/stall", bulk::MIN_DEDICATED_DOWNLOAD_LEN)));
+        let idle_count = Arc::strong_count(&caller.observed.stalled);
+        let resume = async {
+            wait_until("all stall", async || Arc::strong_count(&caller.observed.stalled) == idle_count + 8).await;
+            caller.observed.resume.notify_waiters();
+        };
+        assert!(tokio::join!(downloads, resume).0.iter().all(Result::is_ok));
+        caller.dedicated_request_count() == before + 8
+    };
+    wait_until("all eight are in flight on dedicated connections", is_each_dedicated).await;
 }
 
 #[tokio::test]
