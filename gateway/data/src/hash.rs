@@ -26,7 +26,7 @@ use crate::parallel;
 /// Batches of body data up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little
 /// more than waking another thread.
 const MAX_IN_PLACE_LEN: usize = 128 << 10;
-/// Shorter batches are not worth starting threads for.
+/// Shorter batches are not worth waking threads for.
 const MIN_PARALLEL_LEN: usize = 512 << 10;
 
 /// Limits hashing to one job per CPU. More threads would be no faster, and would delay the async workers that serve
@@ -45,11 +45,7 @@ type HashPermit = Option<OwnedSemaphorePermit>;
 type HashJob<T> = AbortOnDropHandle<Result<T, JoinError>>;
 
 impl HashScheduler {
-    pub(super) fn new() -> Self {
-        Self::for_cpus(runtime::cpu_count())
-    }
-
-    fn for_cpus(cpus: usize) -> Self {
+    pub(super) fn for_cpus(cpus: usize) -> Self {
         Self { permits: FairSemaphore::new(cpus), cpus, jobs: TaskTracker::new() }
     }
 

@@ -53,7 +53,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, PartDigests};
 use cairn_storage_base::types::{ChunkId, ClusterLevel, GroupId, StorageRule};
-use cairn_storage_base::{memory, placement};
+use cairn_storage_base::{memory, placement, runtime};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, TryFutureExt};
 use tokio::sync::Notify;
@@ -92,10 +92,10 @@ pub struct DataPath {
 impl DataPath {
     /// Creates the data path. The settings must be valid; see [`DataSettings::validate`].
     pub fn new(client: Client, settings: DataSettings) -> Self {
-        Self::with_placement(client, settings, placement::ranked_disks)
+        Self::with_placement_and_cpus(client, settings, placement::ranked_disks, runtime::cpu_count())
     }
 
-    fn with_placement(client: Client, settings: DataSettings, placement_fn: PlacementFn) -> Self {
+    fn with_placement_and_cpus(client: Client, settings: DataSettings, placement_fn: PlacementFn, cpus: usize) -> Self {
         let budget = ResponseBudget::new(settings.read_pool_bytes);
         let writer = ChunkSender::new(client.clone(), placement_fn, &settings);
         let protector = GcProtector::new(client.clone(), writer.clone());
@@ -109,10 +109,11 @@ impl DataPath {
                 settings.clone(),
                 budget.clone(),
                 protector.clone(),
+                cpus,
             )),
             protector,
             response_budget: budget,
-            hash_scheduler: HashScheduler::new(),
+            hash_scheduler: HashScheduler::for_cpus(cpus),
             hashing_resumed: Notify::new(),
             settings,
         });

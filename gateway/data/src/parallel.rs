@@ -1,33 +1,54 @@
 //! Runs two pieces of CPU-bound work at once.
 
-use cairn_storage_base::runtime;
+use std::sync::LazyLock;
 
-/// Runs `on_caller` on the calling thread and `on_new_thread` on a new one, and waits for both. Unlike a job of the
-/// blocking pool, a scoped thread can borrow its input and never waits in a queue. Starting it takes about 0.1 ms. If
-/// none can be started, or in a simulation, the caller runs both.
-pub(crate) fn run_both_in_parallel(on_caller: &mut dyn FnMut(), on_new_thread: &mut (dyn FnMut() + Send)) {
-    let has_run = std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().name("hash".to_owned());
-        let is_started = !runtime::is_simulated() && builder.spawn_scoped(scope, &mut *on_new_thread).is_ok();
+use cairn_storage_base::runtime;
+use rayon_core::{ThreadPool, ThreadPoolBuilder};
+
+/// One thread for each CPU, started by the first use. Unlike a job of the blocking pool, their work can borrow its
+/// input, and never queues behind disk I/O.
+static HELPER_THREADS: LazyLock<Option<ThreadPool>> = LazyLock::new(|| {
+    let builder = ThreadPoolBuilder::new().num_threads(runtime::cpu_count()).thread_name(|_| "hash".to_owned());
+    builder.build().inspect_err(|error| tracing::warn!(%error, "failed to start threads; hashing serially")).ok()
+});
+
+/// Runs `on_caller` on the calling thread and `on_helper` on another, and waits for both. If no threads could be
+/// started, or in a simulation, the caller runs both.
+pub(crate) fn run_both_in_parallel(on_caller: &mut dyn FnMut(), on_helper: &mut (dyn FnMut() + Send)) {
+    let helpers = if runtime::is_simulated() { None } else { HELPER_THREADS.as_ref() };
+    let Some(helpers) = helpers else {
         on_caller();
-        is_started
+        return on_helper();
+    };
+    helpers.in_place_scope(|scope| {
+        scope.spawn(|_| on_helper());
+        on_caller();
     });
-    if !has_run {
-        on_new_thread();
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
     use std::sync::mpsc;
     use std::time::Duration;
+
+    use super::*;
 
     #[test]
     fn both_sides_run_at_the_same_time_and_once() {
         let (sender, receiver) = mpsc::channel();
-        super::run_both_in_parallel(&mut || receiver.recv_timeout(Duration::from_secs(5)).unwrap(), &mut || {
+        run_both_in_parallel(&mut || receiver.recv_timeout(Duration::from_secs(5)).unwrap(), &mut || {
             sender.send(()).unwrap()
         });
         assert!(receiver.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_thousand_batches_start_no_more_threads_than_there_are_cpus() {
+        let mut threads = HashSet::new();
+        for _ in 0..1000 {
+            run_both_in_parallel(&mut || (), &mut || threads.extend([std::thread::current().id()]));
+        }
+        assert!(threads.len() <= runtime::cpu_count() && !threads.contains(&std::thread::current().id()));
     }
 }

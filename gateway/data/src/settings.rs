@@ -20,6 +20,7 @@ pub struct DataSettings {
     /// shards are still being written. The pool exceeds it by what the process's memory budget lends from the caches.
     pub pool_bytes: usize,
     /// How much of the upload pool may be held by chunks that are already durable and wait only for their third copy.
+    /// A pool of over 512 MiB raises this limit while disks are fast, as it raises that of all writes in flight.
     pub background_bytes: usize,
     /// How many chunks of one body are hashed and sent at once.
     pub chunks_in_flight: usize,

@@ -210,7 +210,8 @@ async fn a_copy_in_its_row_is_read_without_ranking_the_disks() {
     let rig = ErasureRig::new("copies");
     let data = sample_bytes(CHUNK_LEN);
     let body = rig.store(&data, None).await.unwrap();
-    let path = DataPath::with_placement(rig.fake.client(), DataSettings::default(), |_, _| panic!("ranked"));
+    let path =
+        DataPath::with_placement_and_cpus(rig.fake.client(), DataSettings::default(), |_, _| panic!("ranked"), 2);
     rig.fake.set_local(2);
     ErasureRig { fake: rig.fake.clone(), path }.assert_reads(&body, &data).await;
     assert_eq!(rig.take_gets().iter().map(Vec::len).collect::<Vec<_>>(), [0, 0, 1, 0, 0, 0, 0, 0]);

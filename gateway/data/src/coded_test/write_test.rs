@@ -199,3 +199,13 @@ async fn a_retouch_finds_any_form_and_forms_never_add_up() {
     rig.fake.disks[0].chunks.lock().insert(ChunkId::from_content(GROUP, &data), data);
     assert_eq!(rig.path.retouch_chunks(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
 }
+
+#[tokio::test(start_paused = true)]
+async fn copies_are_written_to_a_healthy_row_without_ranking_the_disks() {
+    let rig = ErasureRig::new("copies");
+    let data = sample_bytes(CHUNK_LEN);
+    let path =
+        DataPath::with_placement_and_cpus(rig.fake.client(), DataSettings::default(), |_, _| panic!("ranked"), 2);
+    let body = ErasureRig { fake: rig.fake.clone(), path }.store(&data, None).await.unwrap();
+    rig.assert_reads(&body, &data).await;
+}

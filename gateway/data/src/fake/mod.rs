@@ -124,7 +124,11 @@ impl FakeDataCluster {
     }
 
     pub(super) fn data_path(self: &Arc<Self>, settings: DataSettings) -> DataPath {
-        DataPath::with_placement(self.client(), settings, place_in_map_order)
+        self.data_path_with_cpus(settings, 2)
+    }
+
+    pub(super) fn data_path_with_cpus(self: &Arc<Self>, settings: DataSettings, cpus: usize) -> DataPath {
+        DataPath::with_placement_and_cpus(self.client(), settings, place_in_map_order, cpus)
     }
 
     pub(super) fn set_down(&self, disk: usize) {

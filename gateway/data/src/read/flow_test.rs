@@ -116,6 +116,18 @@ impl DownloadRig {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_download_from_disks_3_ms_away_keeps_2_mib_outstanding_for_each_cpu() {
+    let mut rig = DownloadRig::new("copies", Encoding::Plain, 4, 1024).await;
+    rig.set_latency(0..6, 3);
+    for (cpus, window_mib) in [(2, 4), (8, 16), (64, 32)] {
+        rig.path = rig.fake.data_path_with_cpus(DataSettings::default(), cpus);
+        let (reads, peak) = rig.download(96 * MIB).await;
+        assert!(reads.iter().all(|len| *len == MIB));
+        assert_eq!(peak / MIB, window_mib, "{cpus} CPUs");
+    }
+}
+
 /// Runs 500 slow readers that start at once, and then a fast one beside them.
 async fn run_slow_readers(form: &str, encoding: Encoding, budget_mib: usize) -> Vec<usize> {
     let rig = DownloadRig::new(form, encoding, 4, budget_mib).await;

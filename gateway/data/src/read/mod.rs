@@ -86,6 +86,8 @@ pub(crate) struct ChunkFetcher {
     stream_counter: Arc<()>,
     /// Counts the streams that hold reads and are not slow, in the same way.
     window_sharers: Arc<()>,
+    /// The CPUs that those streams share.
+    cpus: usize,
     /// The latest history of such a stream.
     recent_history: Mutex<ReadHistory>,
     loads: DiskLoadTracker,
@@ -102,6 +104,7 @@ impl ChunkFetcher {
         settings: DataSettings,
         budget: Arc<ResponseBudget>,
         protector: Arc<GcProtector>,
+        cpus: usize,
     ) -> Self {
         Self {
             repair_reporter: RepairReporter::new(client.clone()),
@@ -119,6 +122,7 @@ impl ChunkFetcher {
             settings,
             budget,
             protector,
+            cpus,
         }
     }
 

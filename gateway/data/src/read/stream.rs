@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::compressed::CompressedChunk;
 use super::read_ahead::{ParkedReads, PendingRead, ReadAheadQueue};
-use super::window::{ReadAheadWindow, ReadSizes};
+use super::window::{ReadAheadWindow, ReadSizes, StreamShare};
 use super::{ChunkFetcher, ChunkRange, LastSeenForm};
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT};
 use crate::compression::COMPRESSION_FRAME_LEN;
@@ -204,8 +204,11 @@ impl ObjectReadStream {
 
     fn read_sizes(&self) -> ReadSizes {
         let sharers = (Arc::strong_count(&self.reader.window_sharers) - 1).max(1);
-        self.window
-            .read_sizes(self.reader.budget.read_capacity() / 8 * 5 / sharers, self.reader.settings.read_ahead_bytes)
+        let share = StreamShare {
+            bytes: self.reader.budget.read_capacity() / 8 * 5 / sharers,
+            cpus: self.reader.cpus / sharers,
+        };
+        self.window.read_sizes(share, self.reader.settings.read_ahead_bytes)
     }
 
     /// Returns the stream's reads once their next buffer has arrived. Reads only `frame_len` bytes if memory is scarce.

@@ -13,6 +13,8 @@ use crate::response_budget::ConsumerPace;
 const BASE_READ_LEN: usize = 1 << 20;
 const READS_PER_WINDOW: usize = 4;
 const BASE_WINDOW: usize = READS_PER_WINDOW * BASE_READ_LEN;
+/// Reads from prompt disks cost CPU time rather than waiting, so more than this many bytes for each CPU would only queue.
+const PROMPT_WINDOW_PER_CPU: usize = 2 * BASE_READ_LEN;
 
 /// A stream reads ahead what its consumer takes in this time.
 const READ_AHEAD_SECS: f64 = 0.5;
@@ -39,12 +41,21 @@ pub(super) struct ReadSizes {
     pub window_len: usize,
 }
 
+/// One stream's part of what the streams that are not slow may use together.
+#[derive(Clone, Copy)]
+pub(super) struct StreamShare {
+    pub bytes: usize,
+    pub cpus: usize,
+}
+
 /// How promptly a stream's disks have responded.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ReadHistory {
     jitter: JitterFilter,
     /// The number of consecutive reads that have waited for a device or a network.
     waits: u8,
+    /// The moving average of the latency while reads are prompt, and otherwise zero.
+    prompt_latency: Duration,
 }
 
 /// The measurements of one stream.
@@ -78,11 +89,17 @@ impl ReadAheadWindow {
     }
 
     pub(super) fn record_read(&mut self, bytes: usize, latency: Duration) {
-        let ReadHistory { jitter, waits } = &mut self.history;
+        let ReadHistory { jitter, waits, prompt_latency } = &mut self.history;
         let delay = size_adjusted_delay(bytes, latency);
+        if delay <= MAX_PROMPT_DELAY {
+            *prompt_latency = (*prompt_latency * 7 + latency) / 8;
+        }
         if !jitter.record_and_accept_unless_jitter(delay) || delay <= MAX_PROMPT_DELAY {
             *waits = 0;
-        } else if latency < QUEUEING_LATENCY {
+            return;
+        }
+        *prompt_latency = Duration::ZERO;
+        if latency < QUEUEING_LATENCY {
             *waits = (*waits + 1).min(WAITS_BEFORE_GROWTH + MAX_DOUBLINGS);
         } else if latency > 2 * QUEUEING_LATENCY {
             *waits = waits.saturating_sub(1);
@@ -110,10 +127,16 @@ impl ReadAheadWindow {
         }
     }
 
-    /// Sizes the next reads. The window grows beyond its base only within `share` bytes, and never exceeds `limit`.
-    pub(super) fn read_sizes(&self, share: usize, limit: usize) -> ReadSizes {
+    /// Sizes the next reads. The window grows beyond its base only within `share`, and never exceeds `limit`.
+    ///
+    /// Slow disks get longer reads, which save seeks and round trips. Prompt disks get more reads of the base length:
+    /// twice what the consumer takes during one of them.
+    pub(super) fn read_sizes(&self, share: StreamShare, limit: usize) -> ReadSizes {
         let doublings = self.history.waits.saturating_sub(WAITS_BEFORE_GROWTH);
-        let for_disks = (BASE_WINDOW << doublings).min(share).min(limit).max(BASE_WINDOW);
+        let for_disks = (BASE_WINDOW << doublings).min(share.bytes).min(limit).max(BASE_WINDOW);
+        let for_prompt_disks = ((2.0 * self.consumer_rate() * self.history.prompt_latency.as_secs_f64()) as usize)
+            .min(share.cpus.saturating_mul(PROMPT_WINDOW_PER_CPU))
+            .min(share.bytes);
         let for_consumer = match self.consumer_pace() {
             ConsumerPace::Unknown if self.consumed == 0 => {
                 return ReadSizes { read_len: BASE_READ_LEN, window_len: BASE_WINDOW.min(limit) };
@@ -123,7 +146,10 @@ impl ReadAheadWindow {
         };
         let for_consumer = for_consumer.min(self.discarded_at.map_or(usize::MAX, |at| self.consumed - at));
         let read = (for_disks / READS_PER_WINDOW).min(for_consumer / 2).clamp(CHECKSUM_BLOCK_LEN, MAX_CHUNK_LEN);
-        ReadSizes { read_len: 1 << read.ilog2(), window_len: for_disks.min(for_consumer).min(limit) }
+        ReadSizes {
+            read_len: 1 << read.ilog2(),
+            window_len: for_disks.max(for_prompt_disks).min(for_consumer).min(limit),
+        }
     }
 }
 
@@ -132,6 +158,7 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
+    const TWO_CPUS: StreamShare = StreamShare { bytes: usize::MAX, cpus: 2 };
 
     fn simulate_consumer(window: &mut ReadAheadWindow, bytes: usize, rate: usize) {
         let time = Duration::from_secs_f64(CHECKSUM_BLOCK_LEN as f64 / rate as f64);
@@ -146,7 +173,7 @@ mod tests {
     }
 
     fn sizes_in_kib(window: &ReadAheadWindow) -> (usize, usize) {
-        let sizes = window.read_sizes(usize::MAX, usize::MAX);
+        let sizes = window.read_sizes(TWO_CPUS, usize::MAX);
         (sizes.read_len >> 10, sizes.window_len >> 10)
     }
 
@@ -159,10 +186,26 @@ mod tests {
     }
 
     #[test]
+    fn prompt_disks_get_more_reads_only_for_a_fast_consumer_with_idle_cpus_and_memory() {
+        let window_mib = |mib_per_second: usize, latency_ms, share_mib: usize, cpus| {
+            let share = StreamShare { bytes: share_mib * MIB, cpus };
+            let sizes = measured_window(mib_per_second * MIB, latency_ms).read_sizes(share, 32 * MIB);
+            assert_eq!(sizes.read_len, MIB);
+            sizes.window_len / MIB
+        };
+        assert_eq!([100, 3200, 20_000].map(|rate| window_mib(rate, 3, 1000, 64)), [4, 16, 32]);
+        assert_eq!([0, 2, 6].map(|cpus| window_mib(3200, 3, 1000, cpus)), [4, 4, 12]);
+        assert_eq!([window_mib(3200, 0, 1000, 64), window_mib(3200, 3, 9, 64)], [4, 9]);
+    }
+
+    #[test]
     fn growth_stops_at_the_share_and_the_limit_and_reverses_when_reads_queue() {
         let mut window = measured_window(1000 * MIB, 30);
-        assert_eq!(window.read_sizes(9 * MIB, usize::MAX), ReadSizes { read_len: 2 * MIB, window_len: 9 * MIB });
-        assert_eq!(window.read_sizes(usize::MAX, 0), ReadSizes { read_len: MIB, window_len: 0 });
+        assert_eq!(
+            window.read_sizes(StreamShare { bytes: 9 * MIB, ..TWO_CPUS }, usize::MAX),
+            ReadSizes { read_len: 2 * MIB, window_len: 9 * MIB }
+        );
+        assert_eq!(window.read_sizes(TWO_CPUS, 0), ReadSizes { read_len: MIB, window_len: 0 });
         (0..3).for_each(|_| window.record_read(8 * MIB, Duration::from_millis(500)));
         assert_eq!(sizes_in_kib(&window), (1 << 10, 4 << 10));
     }

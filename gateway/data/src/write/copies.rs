@@ -25,6 +25,9 @@ pub(super) struct CopyFanOut {
     map: Arc<ClusterMap>,
     /// The disks not tried yet, best first.
     untried_disks: VecDeque<DiskId>,
+    /// The assigned disks, until the others are ranked. That takes time in proportion to the size of the cluster, so it
+    /// waits until a stand-in is needed.
+    assigned_until_ranked: Option<Vec<DiskId>>,
     /// The disks that were skipped because they are not reported as up.
     reported_down: VecDeque<DiskId>,
     /// The disks whose writes are so late that stand-ins are sought.
@@ -36,15 +39,30 @@ impl CopyFanOut {
     pub(super) fn new(
         writer: ChunkSender,
         map: Arc<ClusterMap>,
-        order: Vec<DiskId>,
+        assigned_disks: Vec<DiskId>,
         id: ChunkId,
         data: Vec<Bytes>,
     ) -> Self {
-        let puts = PiecePuts::new(writer.client.clone());
-        let copy_count = map.achievable_copy_count();
-        let reported_down = VecDeque::new();
-        let late_disks = Vec::new();
-        Self { writer, id, data, copy_count, map, untried_disks: order.into(), reported_down, late_disks, puts }
+        Self {
+            puts: PiecePuts::new(writer.client.clone()),
+            copy_count: map.achievable_copy_count(),
+            untried_disks: assigned_disks.iter().copied().collect(),
+            assigned_until_ranked: Some(assigned_disks),
+            reported_down: VecDeque::new(),
+            late_disks: Vec::new(),
+            writer,
+            id,
+            data,
+            map,
+        }
+    }
+
+    /// Appends the disks that are not assigned to the untried ones, on the first call.
+    fn rank_stand_ins(&mut self) {
+        if let Some(assigned) = self.assigned_until_ranked.take() {
+            let ranking = (self.writer.placement_fn)(&self.id, &self.map);
+            self.untried_disks.extend(ranking.into_iter().filter(|disk| !assigned.contains(disk)));
+        }
     }
 
     /// Writes until a quorum of disks has the chunk. Fails if too few disks accept it.
@@ -103,6 +121,9 @@ impl CopyFanOut {
     /// Sends the chunk to the next disks that are up, until as many writes are under way as copies are missing.
     fn start_missing_copies(&mut self) {
         while self.puts.stored_pieces.lock().len() + self.puts.pending_disks.len() < self.copy_count {
+            if self.untried_disks.is_empty() {
+                self.rank_stand_ins();
+            }
             match self.untried_disks.pop_front() {
                 Some(disk) if self.is_up(disk) => {
                     self.puts.start_put(disk, self.id, self.data.clone(), self.writer.disk_timeout)
@@ -122,6 +143,7 @@ impl CopyFanOut {
             if durability == Durability::Sufficient {
                 return;
             }
+            self.rank_stand_ins();
             let improves_quorum = |disk: &DiskId| {
                 disks.is_empty() || quorum.durability(&[disks.as_slice(), &[*disk]].concat()) > durability
             };

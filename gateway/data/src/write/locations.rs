@@ -72,11 +72,17 @@ pub(super) fn assigned_disks(
     chunk: &ChunkId,
     form: StorageForm,
 ) -> Vec<DiskId> {
-    if form == StorageForm::Copies {
-        return placement_fn(chunk, map).into_iter().take(map.achievable_copy_count()).collect();
-    }
     let slots = map.layout.table(form).into_iter().flat_map(|table| &table.row_of(chunk).slots);
-    slots.map(|slot| slot.disk).filter(|disk| map.disk(*disk).is_some_and(DiskEntry::accepts_chunks)).collect()
+    let mut disks: Vec<DiskId> =
+        slots.map(|slot| slot.disk).filter(|disk| map.disk(*disk).is_some_and(DiskEntry::accepts_chunks)).collect();
+    if form == StorageForm::Copies {
+        let copy_count = map.achievable_copy_count();
+        if disks.len() < copy_count {
+            disks = placement_fn(chunk, map);
+        }
+        disks.truncate(copy_count);
+    }
+    disks
 }
 
 /// Returns the disks that have a piece of this form. A shard counts only on its own slot, and only in the current

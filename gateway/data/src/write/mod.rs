@@ -9,6 +9,7 @@ mod puts;
 mod shards;
 mod stragglers;
 mod touch;
+mod window;
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -37,6 +38,7 @@ pub use self::pending::PendingPieces;
 use self::puts::PiecePuts;
 use self::stragglers::StragglerTracker;
 pub(crate) use self::touch::TouchTarget;
+use self::window::{BASE_WINDOW_BYTES, WriteWindow};
 use crate::age_timer::AgeTimer;
 use crate::pool::{UPLOAD_BLOCK_LEN, UploadBufferReservation};
 use crate::quorum::Durability;
@@ -44,10 +46,6 @@ use crate::rounds::GcRoundCache;
 use crate::settings::{DataSettings, PlacementFn};
 use crate::slow_disks::SlowDisks;
 use crate::space_wait::FreeSpaceWaiter;
-
-/// The most bytes of chunks that are written at once, apart from background writes. The upload pool can hold far more,
-/// but a node refuses a chunk that has waited a few seconds for its memory, so the rest queues here.
-const MAX_IN_FLIGHT_BYTES: usize = 256 << 20;
 
 /// Sends chunks to disks.
 #[derive(Clone)]
@@ -61,10 +59,12 @@ pub(crate) struct ChunkSender {
     slow_disks: Arc<SlowDisks>,
     /// The disks whose lack of space made a write give up its shards, and that have accepted none since.
     full_disks: Arc<Mutex<HashSet<DiskId>>>,
-    /// One permit per byte of [`MAX_IN_FLIGHT_BYTES`], and how long a chunk may wait for its permits.
+    /// Converts bytes into permits of `in_flight_budget` and `background_budget`.
+    window: Arc<Mutex<WriteWindow>>,
+    /// Limits the chunks that have not reached their quorum. A chunk may wait `queue_timeout` for its permits.
     in_flight_budget: Arc<FairSemaphore>,
     queue_timeout: Duration,
-    /// The memory budget for pieces that are written in the background, as one permit per byte.
+    /// The memory budget for pieces that are written in the background.
     background_budget: Arc<Semaphore>,
     /// How long a chunk waits for its last pieces when the memory budget `background_budget` is used up.
     background_timeout: Duration,
@@ -196,7 +196,8 @@ impl ChunkSender {
             slow_disks: Arc::default(),
             full_disks: Arc::default(),
             confirmations: Arc::default(),
-            in_flight_budget: FairSemaphore::new(MAX_IN_FLIGHT_BYTES),
+            window: Arc::new(Mutex::new(WriteWindow::for_upload_pool(settings.pool_bytes, Instant::now()))),
+            in_flight_budget: FairSemaphore::new(BASE_WINDOW_BYTES),
             queue_timeout: settings.pool_wait,
             background_budget: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
             background_timeout: settings.third_copy_patience,
@@ -227,8 +228,8 @@ impl ChunkSender {
     ) -> Result<WrittenChunk, S3Error> {
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
         let _timer = PhaseTimer::start(WaitPhase::Chunks);
-        let queued =
-            self.in_flight_budget.acquire(stored_len, SizeClass::for_len(stored_len.into()), stored_len as usize);
+        let permits = self.window.lock().permits_for(stored_len, Instant::now());
+        let queued = self.in_flight_budget.acquire(permits, SizeClass::for_len(stored_len.into()), stored_len as usize);
         let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
         let age_timer = AgeTimer::start();
         let gc_round = self.gc_rounds.cached_rounds(id.group).current;
@@ -263,9 +264,8 @@ impl ChunkSender {
                 if map.achievable_copy_count() == 0 {
                     return Err(Code::ServiceUnavailable.into());
                 }
-                let order = (self.placement_fn)(&id, &map);
-                let assigned_disks = order.iter().take(map.achievable_copy_count()).copied().collect();
-                let mut fan_out = CopyFanOut::new(self.clone(), map.clone(), order, id, data.clone());
+                let assigned_disks = locations::assigned_disks(&map, self.placement_fn, &id, StorageForm::Copies);
+                let mut fan_out = CopyFanOut::new(self.clone(), map.clone(), assigned_disks.clone(), id, data.clone());
                 match fan_out.write_to_quorum().await {
                     Ok(()) => break (assigned_disks, fan_out),
                     Err(error) if error.code == Code::StorageFull => {
@@ -286,6 +286,7 @@ impl ChunkSender {
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
         self.stragglers.lock().record_quorum(stored_pieces.lock().iter().map(|(disk, _)| *disk), started.elapsed());
+        self.window.lock().record_stored(stored_len, Instant::now());
         let pending = remaining.pending_disks().to_vec();
         let remaining = self.finish_in_background_or_give_up(remaining, held_bytes).await;
         let entry = ChunkEntry::new(id.hash, len);
@@ -314,10 +315,11 @@ impl ChunkSender {
         mut remaining: UnwrittenPieces,
         bytes: u32,
     ) -> Option<JoinHandle<()>> {
+        let permits = self.window.lock().permits_for(bytes, Instant::now());
         let reservation = tokio::select! {
             biased;
             () = remaining.write_remaining() => return None,
-            reservation = self.background_budget.clone().acquire_many_owned(bytes) => reservation.ok()?,
+            reservation = self.background_budget.clone().acquire_many_owned(permits) => reservation.ok()?,
             () = sleep(self.background_timeout) => {
                 metrics::counter!("cairn_third_copies_given_up_total").increment(1);
                 return None;

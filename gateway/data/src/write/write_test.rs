@@ -150,7 +150,7 @@ async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_
     };
     let large: Vec<_> = (0..CHUNKS).map(|number| write(number, 8)).collect();
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), MAX_IN_FLIGHT_BYTES / (8 * UPLOAD_BLOCK_LEN));
+    assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), BASE_WINDOW_BYTES / (8 * UPLOAD_BLOCK_LEN));
     write(CHUNKS, 1).await.unwrap();
     assert!(!large[usize::from(CHUNKS) - 1].is_finished());
     for write in large {
@@ -406,7 +406,7 @@ fn place_on_ring(id: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
 async fn a_body_on_more_disks_than_it_can_list_is_touched_again() {
     let fake = FakeDataCluster::new(40);
     let settings = DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() };
-    let data_path = DataPath::with_placement(fake.client(), settings, place_on_ring);
+    let data_path = DataPath::with_placement_and_cpus(fake.client(), settings, place_on_ring, 2);
     let mut body = store_chunks(&data_path, 200).await.unwrap().body;
     assert_eq!(holders(&fake).len(), 40);
     data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
@@ -453,4 +453,32 @@ proptest! {
             prop_assert_eq!(assigned[place] & !acknowledged[place] != 0, lacks);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_budget_starts_more_chunks_only_on_disks_that_were_fast() {
+    let block = Bytes::from(vec![0; UPLOAD_BLOCK_LEN]);
+    for (pool_mib, recent_mib, expected) in [(4096, 0, 32), (512, 4000, 32), (4096, 1024, 128), (4096, 4000, 256)] {
+        let fake = FakeDataCluster::new(3);
+        (0..3).for_each(|disk| fake.set_faults(disk, |faults| faults.put_delay = FOREVER));
+        let writer = fake.data_path(DataSettings { pool_bytes: pool_mib << 20, ..settings() }).shared.writer.clone();
+        writer.window.lock().record_stored(recent_mib << 20, Instant::now());
+        let writes = (0..300u16).map(|number| {
+            let id = ChunkId::from_content(GROUP, &number.to_le_bytes());
+            writer.write_chunk(id, vec![block.clone(); 8], 8 << 20, None, Instant::now())
+        });
+        assert!(timeout(Duration::from_secs(1), futures::future::join_all(writes)).await.is_err());
+        assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), expected, "{pool_mib} MiB");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn durable_chunks_widen_the_window() {
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings { pool_bytes: 4 << 30, ..settings() });
+    let window = &data_path.shared.writer.window;
+    window.lock().record_stored(BASE_WINDOW_BYTES as u32, Instant::now());
+    assert_eq!(window.lock().permits_for(8 << 20, Instant::now()), 8 << 20);
+    store_chunks(&data_path, 3).await.unwrap();
+    assert!(window.lock().permits_for(8 << 20, Instant::now()) < 8 << 20);
 }
