@@ -137,7 +137,7 @@ mod tests {
             let plan = |ram_gib: usize, total| {
                 let default = HostMemory { ram: Some(ram_gib << 30), cgroup_limit: None }.default_budget();
                 MemorySettings { total, ..MemorySettings::default() }
-                    .plan_budget(ProcessRoles { serves_s3, disks }, default)
+                    .plan_budget(ProcessRoles { serves_s3, disks, has_peers: true }, default)
                     .unwrap()
             };
             let small = plan(8, None);
@@ -151,6 +151,10 @@ mod tests {
                         // Otherwise, raising `--memory` above the default could shrink the part.
                         assert_eq!(large.limit(part), explicit.limit(part), "{part:?}");
                     }
+                    MemoryPart::IdleBuffers => assert_eq!(
+                        large.limit(part),
+                        large.limit(MemoryPart::Uploads).max(large.limit(MemoryPart::PeerChunks))
+                    ),
                     MemoryPart::Connections => assert_eq!(large.limit(part) > small.limit(part), serves_s3),
                     _ => assert_eq!(large.limit(part), small.limit(part), "{part:?}"),
                 }

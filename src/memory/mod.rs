@@ -5,7 +5,7 @@
 //! | `uploads`, `responses` | Bodies in flight | Requests wait, and get `SlowDown` after a minute | `--body-pool` |
 //! | `connections` | Buffers and HTTP/2 windows | Further connections get `SlowDown` | `--connections` |
 //! | `block_cache`, `write_buffers` | Metadata and chunk indexes | Evicted or flushed | `--cache` |
-//! | `chunk_cache` | New and hot chunks, in a gateway without disks | Evicted | `--recent-chunks` |
+//! | `chunk_cache` | New and hot chunks, unless all disks are local | Evicted | `--recent-chunks` |
 //! | `read_cache` | Hot small objects | Nothing is added | `--read-cache` |
 //! | `raft_log`, `idle_buffers` | Recent log entries; buffers kept for reuse | Evicted | |
 //! | `peer_chunks`, `queues` | Requests between nodes, commands, XML bodies, repair | Callers wait or retry | |

@@ -19,6 +19,8 @@ pub(super) const BYTES_PER_CONNECTION: usize = 32 << 10;
 pub struct ProcessRoles {
     pub serves_s3: bool,
     pub disks: usize,
+    /// Whether the process joins other nodes, and so reads some chunks over the network.
+    pub has_peers: bool,
 }
 
 /// The budget of a process without `--memory`.
@@ -58,9 +60,11 @@ impl MemorySettings {
             let [transfer_share, cache_share] =
                 [default.total, default.cache_basis].map(|total| Self::default().largest_share(process, total));
             let budget = self.budget_by_part(process, |part| match part {
-                MemoryPart::Uploads | MemoryPart::Responses | MemoryPart::PeerChunks | MemoryPart::Connections => {
-                    transfer_share
-                }
+                MemoryPart::Uploads
+                | MemoryPart::Responses
+                | MemoryPart::PeerChunks
+                | MemoryPart::Connections
+                | MemoryPart::IdleBuffers => transfer_share,
                 _ => cache_share,
             });
             return Ok(ProcessMemoryBudget { total: budget.total.max(default.total), ..budget });
@@ -104,7 +108,8 @@ impl MemorySettings {
     }
 
     /// Gives a part a number of shares, within the range in which more memory helps it. The caches have no upper bound.
-    fn part_limit(&self, part: MemoryPart, ProcessRoles { serves_s3, disks }: ProcessRoles, share: usize) -> usize {
+    fn part_limit(&self, part: MemoryPart, process: ProcessRoles, share: usize) -> usize {
+        let ProcessRoles { serves_s3, disks, has_peers } = process;
         let shares = |count: usize, min_mib: usize, max_mib: usize| (count * share).clamp(min_mib * MIB, max_mib * MIB);
         // Beyond 256 MiB, memory for bodies helps only with many clients, so it grows more slowly.
         let bodies = |count, min_mib| shares(count, min_mib, 256).max(shares(6, 0, 4096));
@@ -132,14 +137,21 @@ impl MemorySettings {
             MemoryPart::Connections => shares(14, 20, 1024)
                 .max(shares(20, 0, 40))
                 .max(self.connections.unwrap_or(0).saturating_mul(BYTES_PER_CONNECTION)),
-            MemoryPart::ChunkCache => self.recent_chunks.unwrap_or(if disks == 0 { 28 * share } else { 0 }),
+            MemoryPart::ChunkCache => self.recent_chunks.unwrap_or(match disks {
+                0 => 28 * share,
+                // A small budget is better spent on requests.
+                _ if has_peers => (28 * share).saturating_sub(128 * MIB),
+                // The page cache already holds what a single server reads repeatedly.
+                _ => 0,
+            }),
             MemoryPart::ReadCache => self.read_cache,
             MemoryPart::BlockCache => cache.saturating_sub(write_buffers).max(4 * MIB),
             MemoryPart::WriteBuffers => write_buffers,
             MemoryPart::RaftLog => shares(5, 4, 256),
             // The minimum holds two chunks of the largest size.
             MemoryPart::PeerChunks => bodies(if serves_s3 { 12 } else { 22 }, 18),
-            MemoryPart::IdleBuffers => shares(8, 4, 256),
+            // Each of its two pools covers the most that a gateway writes at once.
+            MemoryPart::IdleBuffers => bodies(8, 4),
             MemoryPart::Queues => shares(4, 4, 256),
         }
     }
@@ -148,7 +160,7 @@ impl MemorySettings {
 /// Returns how much of the `uploads` part may hold chunks that are durable, and wait only for their last copy or shards.
 ///
 /// The upper bound does not grow with the budget: a disk that lags further behind the quorum misses the commits, each of
-/// which then queues a repair.
+/// which then queues a repair. The data path raises it while disks are fast, which allows the same lag in time.
 pub fn background_write_limit(uploads: usize) -> usize {
     (uploads / 4).clamp(8 * MIB, 64 * MIB)
 }
@@ -159,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    const SERVER: ProcessRoles = ProcessRoles { serves_s3: true, disks: 3 };
+    const SERVER: ProcessRoles = ProcessRoles { serves_s3: true, disks: 3, has_peers: false };
 
     fn with_explicit_total(mib: usize) -> MemorySettings {
         MemorySettings { total: Some(mib * MIB), ..MemorySettings::default() }
@@ -201,14 +213,28 @@ mod tests {
         assert_eq!(limit_mib(MemorySettings { body_pool: Some(8192 * MIB), ..MemorySettings::default() }), 64);
     }
 
+    #[test]
+    fn a_large_budget_keeps_enough_idle_buffers_for_its_writes_in_flight() {
+        let budget = MemorySettings::default()
+            .plan_budget(SERVER, DefaultMemoryBudget { total: 128 << 30, cache_basis: 4 << 30 })
+            .unwrap();
+        assert_eq!([MemoryPart::Uploads, MemoryPart::IdleBuffers].map(|part| budget.limit(part) / MIB), [4096, 4096]);
+    }
+
     proptest! {
         #[test]
-        fn the_parts_fit_and_only_a_gateway_without_disks_caches_chunks(
-            mib in prop_oneof![384..2048usize, 384..1_000_000usize], disks in 0..16usize, serves_s3: bool,
+        fn the_parts_fit_and_only_a_process_that_serves_remote_chunks_caches_them(
+            mib in prop_oneof![384..2048usize, 384..1_000_000usize], disks in 0..16usize, serves_s3: bool, has_peers: bool,
         ) {
-            let budget = with_explicit_total(mib).plan_budget(ProcessRoles { serves_s3: serves_s3 || disks == 0, disks }, DefaultMemoryBudget::uniform(0)).unwrap();
+            let process = ProcessRoles { serves_s3: serves_s3 || disks == 0, disks, has_peers };
+            let budget = with_explicit_total(mib).plan_budget(process, DefaultMemoryBudget::uniform(0)).unwrap();
             prop_assert!((mib * MIB / 3..mib * MIB / 4 * 3).contains(&budget.parts.iter().sum::<usize>()));
-            prop_assert_eq!(budget.limit(MemoryPart::ChunkCache) > 0, disks == 0);
+            let has_cache = budget.limit(MemoryPart::ChunkCache) > 0;
+            if disks > 0 && serves_s3 && has_peers {
+                prop_assert!(if has_cache { mib > 512 } else { mib < 1024 }, "the cache begins between 512 and 1,024 MiB");
+            } else {
+                prop_assert_eq!(has_cache, disks == 0);
+            }
         }
     }
 }

@@ -21,7 +21,7 @@ pub fn raise_limit() {
 ///
 /// # Errors
 /// A budget is already installed.
-pub fn install_budget(ProcessRoles { serves_s3, disks }: ProcessRoles, max_connections: usize) -> Result<()> {
+pub fn install_budget(ProcessRoles { serves_s3, disks, .. }: ProcessRoles, max_connections: usize) -> Result<()> {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
     let budget = DescriptorLimits::from_open_file_limit(limit, disks, serves_s3);
     let unlimited = DescriptorLimits::from_open_file_limit(usize::MAX, disks, serves_s3);

@@ -100,7 +100,10 @@ pub async fn run_server(
         let root = credentials::root_keys_from_env()?.map(|root| root.credentials).or(first_start.root.clone());
         provisioning.reject_conflict_with_new_cluster(&directories, root.as_ref()).await?;
     }
-    install_budgets(&settings, ProcessRoles { serves_s3: true, disks: directories.len() })?;
+    install_budgets(
+        &settings,
+        ProcessRoles { serves_s3: true, disks: directories.len(), has_peers: !settings.join.is_empty() },
+    )?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::check_path_and_remove_stale).transpose()?;
@@ -306,7 +309,7 @@ pub async fn run_storage_node(directories: Vec<PathBuf>, settings: ProcessSettin
         return Ok(());
     };
     result?;
-    install_budgets(&settings, ProcessRoles { serves_s3: false, disks: directories.len() })?;
+    install_budgets(&settings, ProcessRoles { serves_s3: false, disks: directories.len(), has_peers: true })?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle).await?;
     let Some(options) = shutdown.run_until_requested(build_node_options(directories, &settings)).await else {
         return Ok(());
@@ -346,7 +349,7 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
         credentials::root_keys_from_env().ok().flatten()
     };
     let root = root.map(|root| root.credentials);
-    install_budgets(&settings, ProcessRoles { serves_s3: true, disks: 0 })?;
+    install_budgets(&settings, ProcessRoles { serves_s3: true, disks: 0, has_peers: true })?;
     metrics::spawn_server_if_configured(settings.metrics, metrics_handle.clone()).await?;
     let tls = load_tls_files_or_set_up_acme(&settings).await?;
     let audit = start_audit_log(&settings)?;
@@ -441,7 +444,9 @@ pub async fn check_settings(settings: &ProcessSettings) -> Result<()> {
         load_tls_files_or_set_up_acme(settings).await?;
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
-    settings.memory.plan_budget(ProcessRoles { serves_s3: true, disks: 1 }, DefaultMemoryBudget::uniform(0))?;
+    settings
+        .memory
+        .plan_budget(ProcessRoles { serves_s3: true, disks: 1, has_peers: false }, DefaultMemoryBudget::uniform(0))?;
     settings.events.load_targets()?;
     settings.replication.load_targets()?;
     settings.kms.load()?;

@@ -4,6 +4,7 @@
 
 import contextlib
 import os
+import re
 import socket
 import time
 from urllib.parse import parse_qs, urlparse
@@ -14,7 +15,9 @@ import requests
 
 from conftest import BINARY, Process, free_port
 from harness.expect import error
+from harness.pages import answers
 from harness.server_flags import gateway, internal_certificate_flags, metric  # noqa: F401
+from harness.server_process import Server
 from harness.tools import eventually, run
 from integrations.test_ldap import BASE, directory  # noqa: F401
 from s3.encryption.test_secrets import store  # noqa: F401
@@ -41,6 +44,21 @@ def test_recent_chunks_serve_reads(gateway, bucket):
     s3.put_object(Bucket=bucket, Key="a", Body=body)
     assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == body
     assert metric(port, "cairn_recent_chunk_reads_total") == 1
+
+
+@pytest.mark.parametrize("joins", [False, True])
+def test_a_server_has_a_chunk_cache_only_if_it_joins_others(tmp_path, joins):
+    server = Server(tmp_path, 1)
+    server.arguments += ["--memory=2GiB", *[f"--join=127.0.0.1:{free_port()}"] * joins]
+    server.start()
+    try:
+        eventually(lambda: answers(f"{server.url}/_cairn/health/live"))
+        page = requests.get(f"http://127.0.0.1:{server.ports['metrics']}/metrics", timeout=10).text
+    finally:
+        server.child.kill()
+        server.child.wait()
+    [limit] = re.findall(r'cairn_memory_limit_bytes\{part="chunk_cache"\} (\S+)', page)
+    assert (float(limit) > 0) == joins
 
 
 def test_connections_are_limited_per_address(gateway):
