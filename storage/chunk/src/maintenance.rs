@@ -27,6 +27,13 @@ const SPACE_CHECK_INTERVAL_FAR_FROM_FULL: Duration = Duration::from_secs(1);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 /// How many unused segment records are punched out per index write.
 const PUNCH_BATCH_LEN: usize = 256;
+/// The most bytes of adjacent records that one call punches out. Appends to the segment wait for that call.
+const MAX_HOLE_LEN: u64 = 32 << 20;
+/// How long unused records accumulate on a disk that is being written to and is far from full. Pieces are deleted in
+/// the order of their hashes, so the neighbors of a record usually follow it, and then share its hole.
+const RECLAIM_DELAY: Duration = Duration::from_secs(10);
+/// A disk counts as being written to for this long after it has stored a chunk.
+const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(1);
 /// How many segment files are checked for deletion or truncation per [`CHECKPOINT_INTERVAL`] interval. At this rate, 10 TiB of
 /// segments take less than three minutes.
 const SEGMENT_CHECKS_PER_INTERVAL: usize = 128;
@@ -37,6 +44,7 @@ pub fn run_maintenance_loop(shared: &ChunkStoreState, mut unprobed_dir: Option<P
     let mut last_checkpoint_at = Instant::now();
     // Reclaim the space that the previous process left pending.
     let mut reclaim_now = true;
+    let mut schedule = ReclaimSchedule::new(checkpoint);
     let mut next_check = 0;
     let mut upkeep = || {
         refresh_space_or_fail_disk(shared);
@@ -71,12 +79,42 @@ pub fn run_maintenance_loop(shared: &ChunkStoreState, mut unprobed_dir: Option<P
         if shared.has_failed() {
             continue;
         }
-        if (reasons.reclaim || is_first_pass)
+        schedule.record(reasons.reclaim, *shared.committed.lock(), Instant::now());
+        let may_wait = shared.free_space.is_far_from_full();
+        if (schedule.take_if_due(may_wait, Instant::now()) || is_first_pass)
             && let Err(error) = reclaim_space_with(shared, &mut upkeep)
         {
             tracing::warn!(disk = %shared.options.label, %error, "failed to reclaim the space of deleted chunks");
         }
         upkeep();
+    }
+}
+
+/// Decides when to reclaim the space of unused records; see [`RECLAIM_DELAY`]. Pure.
+struct ReclaimSchedule {
+    requested_at: Option<Instant>,
+    write_position: RecordLocation,
+    written_at: Option<Instant>,
+}
+
+impl ReclaimSchedule {
+    fn new(write_position: RecordLocation) -> Self {
+        Self { requested_at: None, write_position, written_at: None }
+    }
+
+    fn record(&mut self, has_freed_records: bool, write_position: RecordLocation, now: Instant) {
+        if has_freed_records {
+            self.requested_at.get_or_insert(now);
+        }
+        if std::mem::replace(&mut self.write_position, write_position) != write_position {
+            self.written_at = Some(now);
+        }
+    }
+
+    /// Returns whether to reclaim now, which settles all requests so far.
+    fn take_if_due(&mut self, may_wait: bool, now: Instant) -> bool {
+        let is_busy = self.written_at.is_some_and(|at| now - at < RECENT_WRITE_WINDOW);
+        self.requested_at.take_if(|at| !(may_wait && is_busy) || now - *at >= RECLAIM_DELAY).is_some()
     }
 }
 
@@ -171,14 +209,25 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
         from = RecordLocation { segment: last.location.segment, offset: last.location.offset + 1 };
         let mut changes = IndexChanges::default();
         let mut punched = BTreeSet::new();
-        for freed in &freed {
+        let mut unused = Vec::with_capacity(freed.len());
+        for record in &freed {
             supervisor::mark_thread_busy();
-            match punch_hole_over_freed_record(shared, freed)? {
-                ReclaimOutcome::Punched => drop(punched.insert(freed.location.segment)),
+            if shared.index.get(&record.id)?.is_some_and(|entry| entry.location == record.location) {
+                // This should be impossible. If it happens, keep the chunk and leak the space.
+                tracing::error!(chunk = %record.id, "an indexed chunk was queued for hole punching; keeping the chunk");
+                changes.dequeue_hole_punch(record.location);
+            } else {
+                unused.push(*record);
+            }
+        }
+        for hole in merge_adjacent_records(&unused) {
+            supervisor::mark_thread_busy();
+            match punch_hole(shared, &hole) {
+                ReclaimOutcome::Punched => drop(punched.insert(hole.start.segment)),
                 ReclaimOutcome::NothingToDo => {}
                 ReclaimOutcome::Failed => continue,
             }
-            changes.dequeue_hole_punch(freed.location);
+            hole.records.into_iter().for_each(|location| changes.dequeue_hole_punch(location));
         }
         // Sync the holes first: a crash that undid a hole after its entry was deleted would leak the space.
         for segment in punched {
@@ -218,26 +267,48 @@ enum ReclaimOutcome {
     Failed,
 }
 
-/// Returns the disk space of one unused segment record to the file system, by punching a hole over it.
-fn punch_hole_over_freed_record(shared: &ChunkStoreState, freed: &FreedRecord) -> Result<ReclaimOutcome, ChunkError> {
-    if shared.index.get(&freed.id)?.is_some_and(|entry| entry.location == freed.location) {
-        // This should be impossible. If it happens, keep the chunk and leak the space.
-        tracing::error!(chunk = %freed.id, "an indexed chunk was queued for hole punching; keeping the chunk");
-        return Ok(ReclaimOutcome::NothingToDo);
+/// Adjacent unused records of one segment.
+struct PlannedHole {
+    start: RecordLocation,
+    len: u64,
+    records: Vec<RecordLocation>,
+}
+
+/// Merges `records`, which are in the order of their locations, into holes of up to [`MAX_HOLE_LEN`] bytes.
+fn merge_adjacent_records(records: &[FreedRecord]) -> Vec<PlannedHole> {
+    let mut holes: Vec<PlannedHole> = Vec::new();
+    for &FreedRecord { location, len, .. } in records {
+        let is_extended = |hole: &&mut PlannedHole| {
+            hole.start.segment == location.segment
+                && hole.start.offset.checked_add(hole.len) == Some(location.offset)
+                && hole.len.saturating_add(len) <= MAX_HOLE_LEN
+        };
+        match holes.last_mut().filter(is_extended) {
+            Some(hole) => {
+                hole.len += len;
+                hole.records.push(location);
+            }
+            None => holes.push(PlannedHole { start: location, len, records: vec![location] }),
+        }
     }
-    let punched = shared.segments.open_file(freed.location.segment);
-    match punched.and_then(|file| file.punch(freed.location.offset, freed.len)) {
-        Ok(()) => Ok(ReclaimOutcome::Punched),
+    holes
+}
+
+/// Returns the disk space of unused segment records to the file system.
+fn punch_hole(shared: &ChunkStoreState, hole: &PlannedHole) -> ReclaimOutcome {
+    let RecordLocation { segment, offset } = hole.start;
+    match shared.segments.open_file(segment).and_then(|file| file.punch(offset, hole.len)) {
+        Ok(()) => ReclaimOutcome::Punched,
         // The whole segment is gone already.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ReclaimOutcome::NothingToDo),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => ReclaimOutcome::NothingToDo,
         // Without hole punching, the space is freed when the whole segment is removed.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             shared.disable_hole_punching();
-            Ok(ReclaimOutcome::NothingToDo)
+            ReclaimOutcome::NothingToDo
         }
         Err(error) => {
-            tracing::warn!(chunk = %freed.id, %error, "failed to punch a hole for a deleted chunk");
-            Ok(ReclaimOutcome::Failed)
+            tracing::warn!(segment, offset, %error, "failed to punch a hole for a deleted chunk");
+            ReclaimOutcome::Failed
         }
     }
 }
@@ -299,4 +370,42 @@ fn scan_confirms_unused(shared: &ChunkStoreState, number: u64, file: &dyn Segmen
         tracing::error!(segment = number, "a segment counted as empty still holds live chunks; keeping it");
     }
     Ok(is_fully_read && !is_used)
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_storage_base::types::{ChunkId, GroupId};
+
+    use super::*;
+
+    #[test]
+    fn only_adjacent_records_of_one_segment_share_a_hole_of_bounded_length() {
+        const MIB: u64 = 1 << 20;
+        let freed = [(1, 0, 1), (1, 1, 2), (1, 4, 1), (2, 5, 16), (2, 21, 16), (2, 37, 1)].map(|(segment, at, len)| {
+            let location = RecordLocation { segment, offset: at * MIB };
+            FreedRecord { location, len: len * MIB, id: ChunkId::from_content(GroupId(1), b"") }
+        });
+        let describe = |hole: PlannedHole| (hole.start.offset / MIB, hole.len / MIB, hole.records.len());
+        let holes: Vec<_> = merge_adjacent_records(&freed).into_iter().map(describe).collect();
+        assert_eq!(holes, [(0, 3, 2), (4, 1, 1), (5, 32, 2), (37, 1, 1)]);
+    }
+
+    /// Frees records in each of 30 seconds, and returns the seconds in which their space is reclaimed.
+    fn reclaim_seconds(is_far_from_full: bool, writes_until: u64) -> Vec<u64> {
+        let start = Instant::now();
+        let mut schedule = ReclaimSchedule::new(RecordLocation::default());
+        let is_due = |second: &u64| {
+            let now = start + Duration::from_secs(*second);
+            schedule.record(true, RecordLocation { segment: 1, offset: writes_until.min(*second) }, now);
+            schedule.take_if_due(is_far_from_full, now)
+        };
+        (0..30).filter(is_due).collect()
+    }
+
+    #[test]
+    fn reclaiming_waits_only_while_the_disk_is_written_to_and_far_from_full() {
+        assert_eq!(reclaim_seconds(true, 30), [10, 21]);
+        assert_eq!(reclaim_seconds(true, 27), [10, 21, 28, 29]);
+        assert_eq!(reclaim_seconds(false, 30).len(), 30);
+    }
 }

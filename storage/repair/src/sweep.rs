@@ -17,7 +17,7 @@ use crate::{MaintenanceNode, ScanProgress};
 /// Time until all gateways use a new cluster map. They poll for it once a second.
 pub const MAP_PROPAGATION_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent deletions. They share an fsync.
-const MAX_CONCURRENT_DELETES: usize = 64;
+const MAX_CONCURRENT_DELETES: usize = 256;
 
 /// Why a step of a scan failed. The step is retried.
 #[derive(Debug, thiserror::Error)]

@@ -55,9 +55,11 @@ impl GcGrace {
         Duration::from_millis((self.0 / 10).clamp(250, MINUTE_MS))
     }
 
-    /// How often a disk starts a scan of its chunks.
+    /// How often a disk starts a scan of its chunks. Each scan reads every marked piece again, so the interval is about
+    /// a sixth of the time that pieces stay marked, unless the steps would then not fit into the grace period.
     pub fn scan_interval(self) -> Duration {
-        Duration::from_millis((self.0 / 24).clamp(500, 360 * MINUTE_MS))
+        let below_floor_ms = (self.0 / 6).min(Self::FLOOR.0 / 24);
+        Duration::from_millis((self.0 / 24).max(below_floor_ms).clamp(500, 360 * MINUTE_MS))
     }
 
     /// How often an upload renews the protection of the chunks it has written, so that none is marked for deletion even

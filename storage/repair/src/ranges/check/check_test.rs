@@ -387,3 +387,20 @@ async fn a_marked_piece_costs_no_query_until_its_grace_time_has_passed() {
         })
         .await;
 }
+
+#[tokio::test]
+async fn a_step_reads_past_marked_pieces_until_it_has_a_full_batch() {
+    let fixture = CheckFixture::new();
+    let store = &fixture.disk.store;
+    store.enable_worklists().unwrap();
+    let ids: Vec<ChunkId> = (0..600).map(|number| chunk_id(1, number)).collect();
+    futures::future::try_join_all(ids.iter().map(|id| store.put(*id, vec![Bytes::from_static(b"x")]))).await.unwrap();
+    store.update_worklists(Vec::new(), ids.iter().map(|id| (Worklist::Garbage, *id)).collect()).await.unwrap();
+    store.mark_garbage(ids.iter().copied().step_by(2).collect()).await.unwrap();
+    let read_page = |after, grace_ms| {
+        let page = lists::read_worklist_page(store, Worklist::Garbage, after, grace_ms).unwrap();
+        (page.items.len(), page.is_last)
+    };
+    assert_eq!([None, Some(ids[511])].map(|after| read_page(after, u64::MAX)), [(512, false), (88, true)]);
+    assert_eq!(read_page(None, 0), (256, false));
+}

@@ -23,6 +23,8 @@ const MIN_LOSS_RECHECK_DELAY: Duration = Duration::from_secs(1);
 const MAX_LOSS_RECHECK_DELAY: Duration = Duration::from_secs(30);
 /// The most corrupt pieces that join the garbage list before one pass.
 const MAX_CORRUPT_PER_PASS: usize = 8_192;
+/// The most items that one step reads. The disk's other checks wait meanwhile, and each item may cost a seek.
+const MAX_ITEMS_PER_PAGE: usize = 8 * PIECES_PER_STEP;
 
 /// The result of one pass over a list.
 #[derive(Default)]
@@ -140,16 +142,40 @@ pub async fn run_garbage_checks(checker: &PieceChecker<'_>) {
     }
 }
 
-/// Items of a list, each with its piece if that still exists.
-type WorklistPage = Vec<(WorklistItem, Option<StoredPiece>)>;
+/// Consecutive items of a list.
+#[derive(Default)]
+pub(super) struct WorklistPage {
+    /// Each item, with its piece if that still exists.
+    pub items: Vec<(WorklistItem, Option<StoredPiece>)>,
+    pub is_last: bool,
+}
 
-fn read_worklist_page(store: &ChunkStore, list: Worklist, after: Option<ChunkId>) -> Result<WorklistPage, DiskError> {
-    let items = store.list_work(list, after, PIECES_PER_STEP)?;
-    metrics::counter!("cairn_worklist_items_read_total").increment(items.len() as u64);
-    let with_piece = |item: WorklistItem| -> Result<_, DiskError> {
-        Ok((item, store.stat_with_damage(&item.id)?.map(|(info, damage)| (item.id, info, damage))))
-    };
-    items.into_iter().map(with_piece).collect()
+/// Reads items until [`PIECES_PER_STEP`] of them do not [await the grace time](awaits_grace), or [`MAX_ITEMS_PER_PAGE`]
+/// in all. A step costs a Raft command and fsyncs, however few pieces it deletes.
+pub(super) fn read_worklist_page(
+    store: &ChunkStore,
+    list: Worklist,
+    mut after: Option<ChunkId>,
+    grace_ms: u64,
+) -> Result<WorklistPage, DiskError> {
+    let mut page = WorklistPage::default();
+    let mut due_count = 0;
+    while !page.is_last && page.items.len() < MAX_ITEMS_PER_PAGE {
+        let items = store.list_work(list, after, PIECES_PER_STEP)?;
+        let is_last = items.len() < PIECES_PER_STEP;
+        for item in items {
+            if due_count == PIECES_PER_STEP {
+                return Ok(page);
+            }
+            let piece = store.stat_with_damage(&item.id)?.map(|(info, damage)| (item.id, info, damage));
+            let is_waiting = list == Worklist::Garbage && piece.is_some_and(|piece| awaits_grace(&piece, grace_ms));
+            due_count += usize::from(!is_waiting);
+            after = Some(item.id);
+            page.items.push((item, piece));
+        }
+        page.is_last = is_last;
+    }
+    Ok(page)
 }
 
 /// Whether an undamaged piece was marked as garbage too recently to be deleted. Until then it needs no query, which may
@@ -167,7 +193,10 @@ async fn sweep_and_check_worklist(checker: &PieceChecker<'_>, list: Worklist) ->
     let mut unresponsive = HashSet::new();
     loop {
         let step_guard = checker.step_lock.lock().await;
-        let page = checker.with_store_blocking(move |store| read_worklist_page(store, list, after)).await?;
+        let grace_ms = cached_gc_grace(&*disk.node).chunk_grace_ms();
+        let WorklistPage { items: page, is_last } =
+            checker.with_store_blocking(move |store| read_worklist_page(store, list, after, grace_ms)).await?;
+        metrics::counter!("cairn_worklist_items_read_total").increment(page.len() as u64);
         pass.had_items |= !page.is_empty();
         let (map, change) = checker.observe_map_change();
         let delay = checker.new_piece_delay(&change);
@@ -180,7 +209,6 @@ async fn sweep_and_check_worklist(checker: &PieceChecker<'_>, list: Worklist) ->
                     PlacementClass::Assigned { is_filling: true, .. }
                 )
         };
-        let grace_ms = cached_gc_grace(&*disk.node).chunk_grace_ms();
         let must_wait = |piece: &StoredPiece| match list {
             Worklist::New => is_younger_than(piece, delay) || awaits_fill(piece),
             Worklist::Garbage | Worklist::Placement => awaits_grace(piece, grace_ms),
@@ -217,7 +245,7 @@ async fn sweep_and_check_worklist(checker: &PieceChecker<'_>, list: Worklist) ->
             });
         }
         drop(step_guard);
-        if page.len() < PIECES_PER_STEP {
+        if is_last {
             return Ok(pass);
         }
         after = page.last().map(|(item, _)| item.id);

@@ -44,20 +44,24 @@ impl PieceChecker<'_> {
         let disk = self.disk;
         let source_list = items.first().map(|item| item.list);
         let sweep_result = mark_and_sweep(&*disk.node, &disk.store, &disk.scan_progress, group, pieces).await?;
+        let deleted = match source_list {
+            Some(Worklist::Garbage) => self.find_deleted_pieces(group, pieces, &sweep_result.referenced).await?,
+            _ => HashSet::new(),
+        };
         let (map, change) = self.observe_map_change();
         let now = now_ms();
         let delay = self.new_piece_delay(&change);
         // The lists on which each piece must be after this step.
         let mut list_entries: HashSet<(Worklist, ChunkId)> = HashSet::new();
         let mut lookups: HashMap<DiskId, Vec<(ChunkId, ChunkId)>> = HashMap::new();
-        let mut live = Vec::new();
         let mut unchecked = HashSet::new();
         for (piece, referenced) in pieces.iter().zip(sweep_result.referenced) {
             let (id, info, damage) = *piece;
             let placement = classify_placement(&map, disk.id, id, info.len);
             let is_near_change =
                 source_list == Some(Worklist::New) && change.is_near_or_before(info.stored_ms, CHANGE_WINDOW);
-            if !referenced || damage.is_some() {
+            // A hint precedes the removal of its reference, so keep what only deleted objects reference.
+            if !referenced || damage.is_some() || deleted.contains(&id) {
                 list_entries.insert((Worklist::Garbage, id));
             }
             if !referenced {
@@ -67,12 +71,13 @@ impl PieceChecker<'_> {
                 }
                 continue;
             }
-            live.push(id);
             match placement {
                 PlacementClass::Exempt => {}
                 PlacementClass::Misplaced => drop(list_entries.insert((Worklist::Placement, id))),
                 // The repair queue restores all pieces of this chunk.
                 PlacementClass::Assigned { .. } if damage.is_some() => {}
+                // Nothing repairs such a chunk. If it is needed again, the next pass checks it.
+                PlacementClass::Assigned { .. } if deleted.contains(&id) => {}
                 // The other pieces may still be in flight.
                 PlacementClass::Assigned { .. } if is_younger_than(piece, delay) => {
                     list_entries.insert((Worklist::New, id));
@@ -99,13 +104,6 @@ impl PieceChecker<'_> {
             }
         }
         list_entries.extend(unchecked.iter().map(|id| (Worklist::New, *id)));
-        if source_list == Some(Worklist::Garbage) {
-            // A hint precedes the removal of its reference, so keep what only deleted objects reference.
-            let needed =
-                disk.node.client().query_which_chunks_needed(group, live.iter().map(|id| id.hash).collect()).await?;
-            let deleted = live.into_iter().zip(needed).filter(|(_, needed)| !needed);
-            list_entries.extend(deleted.map(|(id, _)| (Worklist::Garbage, id)));
-        }
         // An item that stays on its list needs no write.
         items.retain(|item| !list_entries.remove(&(item.list, item.id)));
         let has_placement_work = list_entries.iter().any(|(list, _)| *list == Worklist::Placement);
@@ -120,6 +118,24 @@ impl PieceChecker<'_> {
             lost_segments: sweep_result.lost_segments,
             unchecked,
         })
+    }
+
+    /// Returns those of the `referenced` pieces that only deleted objects reference.
+    async fn find_deleted_pieces(
+        &self,
+        group: GroupId,
+        pieces: &[StoredPiece],
+        referenced: &[bool],
+    ) -> Result<HashSet<ChunkId>, ScanStepError> {
+        let ids: Vec<ChunkId> = pieces
+            .iter()
+            .zip(referenced)
+            .filter(|(_, is_referenced)| **is_referenced)
+            .map(|((id, ..), _)| *id)
+            .collect();
+        let hashes = ids.iter().map(|id| id.hash).collect();
+        let needed = self.disk.node.client().query_which_chunks_needed(group, hashes).await?;
+        Ok(ids.into_iter().zip(needed).filter(|(_, is_needed)| !is_needed).map(|(id, _)| id).collect())
     }
 
     /// Each of `pairs` is a local piece and the piece of the same chunk that the disk `other` must have. Returns the
