@@ -182,7 +182,9 @@ class Runner:
                     for line in child.stdout or []:
                         if keeps_objects:
                             child.kill()
-                        runs.append(json.loads(line))
+                        server.check_running()
+                        sizes = {"disk_mib": server.disk_mib(), "accounted_mib": server.accounted_mib()}
+                        runs.append(json.loads(line) | sizes)
                     child.wait()
                 finally:
                     watchdog.cancel()
@@ -190,8 +192,7 @@ class Runner:
             errors.seek(0)
             message = errors.read().strip()
         server.check_running()
-        sizes = {"disk_mib": server.disk_mib(), "accounted_mib": server.accounted_mib()}
-        yield from (run | sizes for run in runs)
+        yield from runs
         for run in runs:
             if run["errors"] or not run["operations"]:
                 raise BenchError(

@@ -16,9 +16,13 @@ from .signing import KEY, SECRET
 # The program of each kind that is not Cairn.
 PEERS = {"minio": "minio", "garage": "garage", "seaweedfs": "weed"}
 PEERS |= {f"{peer}3": program for peer, program in PEERS.items()}
-PEERS |= {"minio3_coded": "minio", "minio_tls": "minio", "seaweedfs_tls": "weed"}
-CLUSTERS = ["nodes", "cluster", "rounds", "cached", "hot", "uncached", "cluster_coded", "uncached_coded", "sustained"]
-CLUSTERS += ["minio3", "minio3_coded", "garage3", "seaweedfs3"]
+PEERS |= {"minio3_coded": "minio", "minio3_coded_tls": "minio", "minio_tls": "minio", "seaweedfs_tls": "weed"}
+CLUSTERS = ["nodes", "nodes_coded", "nodes_coded_tls", "sustained"]
+CLUSTERS += ["uncached_nodes", "uncached_nodes_coded", "uncached_nodes_coded_tls"]
+CLUSTERS += ["cluster", "rounds", "cached", "hot", "uncached", "cluster_coded", "uncached_coded"]
+CLUSTERS += ["minio3", "minio3_coded", "minio3_coded_tls", "garage3", "seaweedfs3"]
+CAIRN_TLS = "--tls-certificate public.crt --tls-key private.key"
+NO_CHUNK_CACHE = "--recent-chunks 0"
 KINDS = {"server", "single", "tls", "sse", "coded", "coded6", "floor", *CLUSTERS, *PEERS}
 
 
@@ -84,21 +88,37 @@ class Server(Launcher):
     def make_certificate(self) -> None:
         # Under the names that MinIO looks for.
         make = "openssl req -x509 -newkey rsa:2048 -nodes -keyout private.key -out public.crt -subj /CN=bench"
-        self.until_done(*make.split(), "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE")
+        names = ",".join(f"IP:{ip}" for ip in ["127.0.0.1", *ADDRESSES])
+        self.until_done(*make.split(), "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE")
         self.certificate = self.directory / "public.crt"
 
     def tls(self) -> None:
         self.make_certificate()
-        self.server("--tls-certificate public.crt --tls-key private.key")
+        self.server(CAIRN_TLS)
 
-    def nodes(self) -> None:
+    def nodes(self, more: str = "", disks: int = 1) -> None:
         nodes = [f"{self.ip_of(host)}:{free_port()}" for host in range(3)]
         for number, node in enumerate(nodes):
-            listen = address() if number else self.listen
-            self.start(
-                f"server {number} --listen {listen} --rpc {node} --join {','.join(nodes)} --bootstrap-expect 3", number
-            )
+            directories = " ".join(f"{number}-{disk}" for disk in range(disks))
+            addresses = f"--listen {address() if number else self.listen} --rpc {node} --join {','.join(nodes)}"
+            self.start(f"server {directories} {addresses} --bootstrap-expect 3 {more}", number)
         self.wait_until_healthy()
+
+    def nodes_coded(self, more: str = "") -> None:
+        self.nodes(f"--redundancy 4+2 {more}", disks=2)
+
+    def nodes_coded_tls(self, more: str = "") -> None:
+        self.make_certificate()
+        self.nodes_coded(f"{CAIRN_TLS} {more}")
+
+    def uncached_nodes(self) -> None:
+        self.nodes(NO_CHUNK_CACHE)
+
+    def uncached_nodes_coded(self) -> None:
+        self.nodes_coded(NO_CHUNK_CACHE)
+
+    def uncached_nodes_coded_tls(self) -> None:
+        self.nodes_coded_tls(NO_CHUNK_CACHE)
 
     def cluster(self, of_nodes: str = "", of_gateway: str = "", disks: int = 1) -> None:
         nodes = [f"{self.ip_of(host)}:{free_port()}" for host in range(1, 4)]
@@ -118,17 +138,17 @@ class Server(Launcher):
         self.cluster(of_gateway="--recent-chunks 512MiB")
 
     def uncached(self) -> None:
-        self.cluster(of_gateway="--recent-chunks 0")
+        self.cluster(of_gateway=NO_CHUNK_CACHE)
 
-    def cluster_coded(self, more: str = "") -> None:
-        self.cluster(of_nodes=f"--redundancy 4+2 {more}", disks=2)
+    def cluster_coded(self) -> None:
+        self.cluster(of_nodes="--redundancy 4+2", disks=2)
 
     def uncached_coded(self) -> None:
-        self.cluster(of_nodes="--redundancy 4+2", of_gateway="--recent-chunks 0", disks=2)
+        self.cluster(of_nodes="--redundancy 4+2", of_gateway=NO_CHUNK_CACHE, disks=2)
 
     def sustained(self) -> None:
         self.metrics = []
-        self.cluster_coded("--gc-grace 20s")
+        self.nodes_coded("--gc-grace 20s")
 
     def floor(self) -> None:
         origin = address()
@@ -149,17 +169,23 @@ class Server(Launcher):
         # In a container MinIO refuses nodes at loopback addresses.
         nodes = [f"{ADDRESSES[host if self.has_separate_hosts() else 0]}:{free_port()}" for host in range(3)]
         self.listen = nodes[0]
+        scheme, certificates = ("https", "--certs-dir .") if self.certificate else ("http", "")
         drives = " ".join(
-            f"http://{node}{self.directory}/{at}{drive}" for at, node in enumerate(nodes) for drive in "ab"
+            f"{scheme}://{node}{self.directory}/{at}{drive}" for at, node in enumerate(nodes) for drive in "ab"
         )
         for host, node in enumerate(nodes):
-            self.start(f"server {drives} --address {node} --console-address {address()}", host)
+            self.start(f"server {drives} --address {node} --console-address {address()} {certificates}", host)
+        trust = ["--cacert", str(self.certificate)] if self.certificate else []
         for node in nodes:
-            self.until_done("curl", "-sSf", "--noproxy", "*", f"http://{node}/minio/health/cluster")
+            self.until_done("curl", "-sSf", *trust, "--noproxy", "*", f"{scheme}://{node}/minio/health/cluster")
 
     def minio3_coded(self) -> None:
         self.environment["MINIO_STORAGE_CLASS_STANDARD"] = "EC:2"
         self.minio3()
+
+    def minio3_coded_tls(self) -> None:
+        self.make_certificate()
+        self.minio3_coded()
 
     def garage(self, nodes: int = 1) -> None:
         def garage(step: str, node: int = 0) -> str:

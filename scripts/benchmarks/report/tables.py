@@ -7,7 +7,20 @@ from benchmarks.common.launcher import MIB
 from benchmarks.common.rounds import COUNTS, LARGE, MIN_DELAY_FOR_ROUND_TRIPS_MS, Cell, Record, request_name
 
 from .markdown import FAILED, number, table
-from .plan import CELLS, CODED, COPIES, DELAYS, ONE_PROCESS, SUSTAINED, delayed
+from .plan import (
+    CELLS,
+    CODED,
+    COPIES,
+    DELAYS,
+    GATEWAY,
+    ONE_PROCESS,
+    SUSTAINED,
+    TLS,
+    WINDOWS_PER_ROW,
+    delayed,
+    sustained_case,
+    without_cache,
+)
 from .results import CPU, DD, JOBS, RATE, Results, median, round_counts, select, unit
 
 CPU_PER_GIB = "cpu_seconds_per_gib"
@@ -42,7 +55,10 @@ def row(results: Results, servers: list[str], cell: Cell, prefix: str = "") -> l
 
 
 def comparison(results: Results, servers: dict[str, str]) -> str:
-    return table(["Workload", *servers.values(), "Ratio"], [row(results, list(servers), cell) for cell in CELLS])
+    rows = [row(results, list(servers), cell) for cell in CELLS]
+    if without_cache(servers) != servers:
+        rows.append(row(results, list(without_cache(servers)), CELLS[-1], "Uncached "))
+    return table(["Workload", *servers.values(), "Ratio"], rows)
 
 
 def delays(results: Results) -> str:
@@ -80,7 +96,7 @@ def floor(results: Results) -> str:
         cost, least = (median(results.runs(each, cell), CPU_PER_GIB) for each in (server, "floor"))
         rates = [rate_and_cpu(results, each, cell) for each in (server, "floor")]
         rows.append([f"{cell.name()}{note}, MiB/s", *rates, f"{cost / least:.2f}" if cost and least else ""])
-    return table(["Workload", COPIES["uncached"], "Floor", "CPU, relative to the floor"], rows)
+    return table(["Workload", "Cairn gateway, 3 copies", "Floor", "CPU, relative to the floor"], rows)
 
 
 def clients(results: Results) -> str:
@@ -94,27 +110,22 @@ def clients(results: Results) -> str:
 
 
 def sustained(results: Results) -> str:
-    columns = {
-        "Requests/s": "operations_per_second",
-        "MiB/s": "mib_per_second",
-        "p50, ms": "p50_ms",
-        "p99, ms": "p99_ms",
-        "Memory, MiB": "resident_mib",
-        "In caches and pools": "accounted_mib",
-        "Disk, MiB": "disk_mib",
-    }
-    runs = select(results.records, "sustained", SUSTAINED)
-    ends = accumulate(run["seconds"] for run in runs)
-    rows = [
-        [number(end), *(number(run[figure]) for figure in columns.values())]
-        for end, run in zip(ends, runs, strict=True)
-    ]
-    return table(["Second", *columns], rows or [[FAILED]])
+    columns = {"Requests/s": RATE, "p99, ms": "p99_ms", "Memory, MiB": "resident_mib", "Disk, MiB": "disk_mib"}
+    rows = []
+    for server, title in SUSTAINED.items():
+        runs = select(results.records, server, sustained_case(server))
+        minutes = [0, *accumulate(run["seconds"] / 60 for run in runs)]
+        for first in range(0, len(runs), WINDOWS_PER_ROW):
+            windows = runs[first : first + WINDOWS_PER_ROW]
+            period = f"{title}, {minutes[first]:.3g} to {minutes[first + len(windows)]:.3g}"
+            rows.append([period, *(number(median(windows, figure)) for figure in columns.values())])
+        rows += [] if runs else [[title, FAILED]]
+    return table(["Minutes", *columns], rows)
 
 
 def figures(results: Results) -> str:
     about = results.description
-    rounds = round_counts([run for run in results.records if run["label"] != "sustained"])
+    rounds = round_counts([run for run in results.records if run["label"] not in SUSTAINED])
     introduction = (
         f"Measured on {about['date']} with Cairn {about['cairn']}, {about['peers']}, on {about['machine']}.\n"
         f"Figures are medians of {rounds} rounds of {about['duration']}. "
@@ -122,7 +133,9 @@ def figures(results: Results) -> str:
     )
     sections = {
         "Three nodes, erasure coding": comparison(results, CODED),
+        "Three nodes, TLS everywhere": comparison(results, TLS),
         "Three nodes, three copies": comparison(results, COPIES),
+        "A separate gateway": comparison(results, GATEWAY),
         "Latency between nodes": delays(results),
         "One process": comparison(results, ONE_PROCESS),
         "Counts per request": per_request(results.records, CODED | COPIES),

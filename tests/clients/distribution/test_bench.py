@@ -7,7 +7,7 @@ import pytest
 from conftest import BINARY, Service
 from harness.tools import run
 
-WORKLOADS = "put,multipart,delete,get,presigned,zipf,zipf-mixed,range,head,copy,list,browse,mixed,delete-many"
+WORKLOADS = "put,multipart,delete,get,presigned,zipf,zipf-mixed,range,head,copy,list,browse,mixed,churn,delete-many"
 
 
 @pytest.fixture(scope="module")

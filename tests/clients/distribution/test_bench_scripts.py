@@ -189,10 +189,12 @@ def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
         "| PUT 4 KiB: Garage | 3.0 | unknown | 20 | 40 |",
         "| GET 64 MiB × 4, MiB/s | 200 (3.0) | 900 (2.0) | 1.50 |",
         "| `curl -T`, 512 MiB up | 2.0 | 3.0 |",
-        "| 120 | 50 | 50 | 1.0 | 9.0 | 300 | 200 | 70 |",
+        "| Uncached GET 64 MiB × 4, MiB/s | 50 (4.0) | 100 (1.0) | 100 (1.0) | **0.50 (0.50 to 0.50)** |",
+        "| Cairn, 25 to 30 | 77 | 9.0 | 300 | 70 |",
+        "| MinIO, 5 to 10 | 57 | 9.0 | 300 | 70 |",
     ]:
         assert row in page
-    assert bar_widths(saved) == [24, 96] * 4 + [96, 48, 48] * 4 + [96, 96] * (3 + 4)
+    assert bar_widths(saved) == [19, 76] * 5 + [76, 76] * 5 + [76, 38, 38] * 4 + [38, 76, 76] + [76, 76] * (3 + 4)
 
 
 def test_a_failed_cell_is_shown_without_a_figure_or_a_ratio(saved):
@@ -201,7 +203,7 @@ def test_a_failed_cell_is_shown_without_a_figure_or_a_ratio(saved):
     done = render(saved)
     assert done.returncode == 1 and "minio3_coded, round 2, PUT 4 KiB × 32: SlowDown" in done.stderr
     assert "| PUT 4 KiB × 32, requests/s | 100 (0.5) | failed |  |" in (saved / PAGE).read_text()
-    assert bar_widths(saved)[:4] == [96, 0, 24, 96]
+    assert bar_widths(saved)[:4] == [76, 0, 19, 76]
 
 
 def test_an_interrupted_run_changes_no_document(saved):

@@ -30,6 +30,13 @@ def write(file: Path, records: list[rounds.Record]) -> None:
 
 ABOUT = dict.fromkeys(["date", "cairn", "peers", "machine", "duration"], "x") | {"working_set_mib": "128"}
 PAGE = "docs/reference/performance.md"
+RATE_AND_CPU = {
+    "nodes": (200, 3),
+    "uncached": (200, 3),
+    "uncached_nodes": (50, 4),
+    "minio3_coded": (400, 1),
+    "floor": (900, 2),
+}
 
 
 @pytest.fixture
@@ -40,14 +47,19 @@ def saved(tmp_path: Path) -> Path:
     for name, part in plan.parts(128).items():
         records = []
         for case, label in ((case, label) for stage in part.stages for case, labels in stage for label in labels):
-            rate, cpu = {"uncached": (200, 3), "minio3_coded": (400, 1), "floor": (900, 2)}.get(label, (100, 1))
+            rate, cpu = RATE_AND_CPU.get(label, (100, 1))
             if case == rounds.COUNTS:
                 figures = {"case": case, "fsyncs": 3, "device_reads": None, "sent_kib": 20, "written_kib": 40}
                 records.append(record(label, rounds.SMALL[0], 0, 0) | figures)
             else:
                 records += [record(label, case, at, rate * factor, cpu) for at, factor in enumerate([3, 1, 0.5])]
         write(tmp_path / f"{name}.jsonl", records)
-    write(tmp_path / "sustained.jsonl", [record("sustained", rounds.SMALL[0], 0, 50) | {"case": plan.SUSTAINED}] * 2)
+    windows = [
+        record(server, rounds.SMALL[0], 0, 50 + window) | {"case": plan.sustained_case(server)}
+        for server, count in plan.SUSTAINED_WINDOWS.items()
+        for window in range(count)
+    ]
+    write(tmp_path / "sustained.jsonl", windows)
     seconds = {
         server: [dict.fromkeys([results.DD, *results.JOBS], median * factor) for factor in (3, 1, 0.5)]
         for median, server in enumerate([results.DD, *plan.ONE_PROCESS], 1)

@@ -58,6 +58,8 @@ pub enum Workload {
     Browse,
     /// 45% GET, 30% HEAD, 15% PUT, 10% DELETE.
     Mixed,
+    /// 50% GET, 30% HEAD, 20% overwrites, so that garbage accrues while the live data stays constant.
+    Churn,
     /// Delete objects one by one until none is left.
     Delete,
     /// Delete 100 objects per request until none is left.
@@ -225,6 +227,11 @@ impl BenchObjects {
                     let key = new_key();
                     self.put_random_object(&key).await.inspect(|_| connection.uploaded_keys.push(key.clone()))?
                 }
+            },
+            Workload::Churn => match random_range(0..100) {
+                0..50 => drain_body_and_check_len(self.store.send_bodiless_once(&get).await?, self.size).await?,
+                50..80 => self.send_without_body(Method::HEAD, &existing_key).await?,
+                _ => self.put_random_object(&existing_key).await?,
             },
             Workload::Delete => match self.claim_for_deletion(1).first() {
                 Some(key) => self.send_without_body(Method::DELETE, key).await?,
