@@ -17,6 +17,7 @@ from harness.minio_drives import (
     unpack_fixture,
 )
 from harness.pages import follow, section
+from harness.server_process import inject
 from harness.tools import eventually, run, wait_for_log
 from harness.volumes import volume  # noqa: F401
 
@@ -115,8 +116,10 @@ def test_a_server_takes_over_once_its_failures_are_accepted_and_never_imports_ag
         for drive in drives:
             shutil.rmtree(drive / "plain/parts")
             (drive / ".minio.sys/tmp/written").touch()
-        server.start()
+        inject(server, "panic", "minio-files")
+        server.start(CAIRN_TASK_FAULTS=str(server.log.with_name("faults")))
         server.wait_until_ready()
+        wait_for_log(server.log, 'task="minio-files" panics=1')
         wait_for_log(server.log, "MinIO's files have changed")
         assert any("MinIO's files have changed" in warning for warning in server.status()["warnings"])
         listed = {entry["Key"]: entry["Size"] for entry in s3.list_objects_v2(Bucket="plain")["Contents"]}
