@@ -107,7 +107,7 @@ impl MemorySettings {
         }
     }
 
-    /// Gives a part a number of shares, within the range in which more memory helps it. The caches have no upper bound.
+    /// Gives a part a number of shares, within the range in which more memory helps it. Most caches have no upper bound.
     fn part_limit(&self, part: MemoryPart, process: ProcessRoles, share: usize) -> usize {
         let ProcessRoles { serves_s3, disks, has_peers } = process;
         let shares = |count: usize, min_mib: usize, max_mib: usize| (count * share).clamp(min_mib * MIB, max_mib * MIB);
@@ -139,8 +139,8 @@ impl MemorySettings {
                 .max(self.connections.unwrap_or(0).saturating_mul(BYTES_PER_CONNECTION)),
             MemoryPart::ChunkCache => self.recent_chunks.unwrap_or(match disks {
                 0 => 28 * share,
-                // A small budget is better spent on requests.
-                _ if has_peers => (28 * share).saturating_sub(128 * MIB),
+                // A small budget is better spent on requests, and a large one on transfers and metadata.
+                _ if has_peers => (28 * share).saturating_sub(128 * MIB).min(2048 * MIB),
                 // The page cache already holds what a single server reads repeatedly.
                 _ => 0,
             }),

@@ -124,7 +124,8 @@ async fn a_download_from_disks_3_ms_away_keeps_2_mib_outstanding_for_each_cpu() 
         rig.path = rig.fake.data_path_with_cpus(DataSettings::default(), cpus);
         let (reads, peak) = rig.download(96 * MIB).await;
         assert!(reads.iter().all(|len| *len == MIB));
-        assert_eq!(peak / MIB, window_mib, "{cpus} CPUs");
+        // The peak is sampled after the consumer has finished one read.
+        assert_eq!(peak, (window_mib - 1) * MIB, "{cpus} CPUs");
     }
 }
 
