@@ -318,7 +318,7 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "deserialize_from_str")]
     pub body_pool: Option<ByteSize>,
 
-    /// Memory for chunks that this gateway reads repeatedly, and new ones under 1 MiB; 0 disables the cache [default: a share of --memory, or 0 for a server without --join]
+    /// Memory for chunks that this gateway reads repeatedly, and new ones under 1 MiB; 0 disables the cache [default: a share of --memory; for a server at most 2GiB, and 0 without --join or with little memory]
     #[arg(long, env = "CAIRN_RECENT_CHUNKS", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "deserialize_from_str")]
     pub recent_chunks: Option<ByteSize>,

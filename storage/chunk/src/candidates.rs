@@ -33,6 +33,14 @@ impl ChunkStore {
 
     /// Durably deletes each piece that is still a candidate, and returns for each whether it did.
     pub async fn delete_if_still_candidates(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
-        self.send_to_committer_and_wait(|responder| CommitOp::DeleteCandidates { ids, responder }).await
+        let deleted =
+            self.send_to_committer_and_wait(|responder| CommitOp::DeleteCandidates { ids, responder }).await?;
+        self.start_reclaiming_now();
+        Ok(deleted)
+    }
+
+    /// Starts returning the space of all pieces that were deleted so far, which a busy disk would otherwise delay.
+    pub fn start_reclaiming_now(&self) {
+        self.shared.maintenance.signal_urgent_reclaim();
     }
 }

@@ -80,7 +80,7 @@ pub fn run_maintenance_loop(shared: &ChunkStoreState, mut unprobed_dir: Option<P
             continue;
         }
         schedule.record(reasons.reclaim, *shared.committed.lock(), Instant::now());
-        let may_wait = shared.free_space.is_far_from_full();
+        let may_wait = shared.free_space.is_far_from_full() && !reasons.is_urgent;
         if (schedule.take_if_due(may_wait, Instant::now()) || is_first_pass)
             && let Err(error) = reclaim_space_with(shared, &mut upkeep)
         {

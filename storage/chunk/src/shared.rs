@@ -198,6 +198,8 @@ pub struct MaintenanceSignal {
 pub struct WakeReasons {
     /// Deleted or replaced chunks have left disk space to reclaim.
     pub reclaim: bool,
+    /// Somebody waits for that space.
+    pub is_urgent: bool,
     pub stop: bool,
 }
 
@@ -205,6 +207,11 @@ impl MaintenanceSignal {
     pub fn signal_reclaim(&self) {
         self.reasons.lock().reclaim = true;
         self.changed.notify_one();
+    }
+
+    pub fn signal_urgent_reclaim(&self) {
+        self.reasons.lock().is_urgent = true;
+        self.signal_reclaim();
     }
 
     pub fn signal_stop(&self) {
@@ -223,7 +230,7 @@ impl MaintenanceSignal {
             self.changed.wait_for(&mut reasons, timeout);
         }
         let received = *reasons;
-        reasons.reclaim = false;
+        *reasons = WakeReasons { stop: received.stop, ..WakeReasons::default() };
         received
     }
 }

@@ -1,11 +1,15 @@
 //! Tests of garbage collection in the store: marking, sweeping, and their races with touches and reads.
 
 use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::types::ChunkId;
 
+use crate::sim::SimDisk;
 use crate::store_test::{Fixture, chunk, read};
 use crate::{ChunkStoreOptions, maintenance};
 
@@ -118,4 +122,26 @@ async fn reads_that_race_with_sweeps_never_report_corruption() {
         maintenance::reclaim_space(&store.shared).unwrap();
     }
     reader.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_disk_that_is_being_written_to_frees_an_early_deletion_without_the_delay() {
+    const PIECE_LEN: usize = 4 << 20;
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
+    let store = fixture.open_with(ChunkStoreOptions { segments: Some(Arc::new(disk.clone())), ..fixture.options() });
+    let (id, data) = chunk(PIECE_LEN, 0);
+    store.put(id, data).await.unwrap();
+    store.add_deletion_candidates(vec![id]).await.unwrap();
+    assert_eq!(store.delete_if_still_candidates(vec![id]).await.unwrap(), [true]);
+    // These writes end well before the delay does.
+    for number in 0..250u32 {
+        if disk.occupied_bytes() < PIECE_LEN as u64 {
+            return;
+        }
+        let bytes = Bytes::copy_from_slice(&number.to_le_bytes());
+        store.put(ChunkId::from_content(id.group, &bytes), vec![bytes]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("the space was not reclaimed");
 }

@@ -107,6 +107,9 @@ pub async fn run_disk_scans(
         } else {
             scan.scan_all_paced(interval, should_interrupt).await
         };
+        if is_requested {
+            store.start_reclaiming_now();
+        }
         progress.end_scan(is_complete.then_some(scan.marked_bytes));
         tracing::debug!(%disk, ended = is_complete, check_homes = check_placement, generation = change_count, unsettled = scan.needs_rescan, took = ?started.elapsed(), "disk scan ended");
         if is_complete {

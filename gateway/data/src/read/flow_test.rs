@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use axum::body::Body;
 use cairn_gateway_protocol::checksum::RequestedChecksum;
 use cairn_storage_api::meta::record::ChunkSpan;
+use cairn_storage_base::buffer::BUFFER_LEN;
 use cairn_storage_base::types::{Compression, ManifestId, StorageRule};
 use futures::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
@@ -124,8 +125,8 @@ async fn a_download_from_disks_3_ms_away_keeps_2_mib_outstanding_for_each_cpu() 
         rig.path = rig.fake.data_path_with_cpus(DataSettings::default(), cpus);
         let (reads, peak) = rig.download(96 * MIB).await;
         assert!(reads.iter().all(|len| *len == MIB));
-        // The peak is sampled after the consumer has finished one read.
-        assert_eq!(peak, (window_mib - 1) * MIB, "{cpus} CPUs");
+        // The peak is sampled after the consumer has dropped one frame.
+        assert_eq!(peak, window_mib * MIB - BUFFER_LEN, "{cpus} CPUs");
     }
 }
 

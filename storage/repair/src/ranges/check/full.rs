@@ -150,6 +150,7 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
         if outcome == ScanOutcome::Interrupted {
             disk.scan_progress.requeue_request();
         }
+        disk.store.start_reclaiming_now();
         disk.scan_progress.end_scan((outcome == ScanOutcome::Complete).then_some(running.condemned_bytes));
         tracing::debug!(disk = %disk.id, complete = outcome == ScanOutcome::Complete, took = ?started.elapsed(), "full scan ended");
         tokio::time::sleep(if outcome == ScanOutcome::Failed { RETRY_DELAY } else { MIN_STEP_DELAY }).await;
