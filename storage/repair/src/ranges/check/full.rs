@@ -17,12 +17,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{MIN_STEP_DELAY, PIECES_PER_STEP, POLL_INTERVAL, PieceChecker, RETRY_DELAY, sleep_until_next_poll};
-use crate::pressure::refresh_pressure_and_get_grace;
+use crate::pressure::{cached_gc_grace, refresh_pressure_and_get_grace};
 use crate::sweep::{ScanStepError, record_lost_segments};
 
 const SCAN_STATE_NOTE: &str = "full-scan";
-/// The interval between scheduled scans, as a multiple of `GcGrace::scan_interval`: a week by default.
-const FULL_SCAN_INTERVAL_FACTOR: u32 = 168;
+/// The shortest and the longest interval between scheduled scans, in milliseconds.
+const MIN_SCAN_PERIOD_MS: u64 = 84_000;
+const MAX_SCAN_PERIOD_MS: u64 = 42 * 24 * 60 * 60 * 1000;
 /// The longest pause between two steps of a scheduled scan.
 const MAX_STEP_DELAY: Duration = Duration::from_secs(5);
 /// How often progress is saved.
@@ -82,6 +83,13 @@ impl SavedScanState {
     }
 }
 
+/// Returns the interval between scheduled scans, which find the garbage whose hints were lost: seven grace periods, or
+/// a week by default.
+fn full_scan_period(checker: &PieceChecker<'_>) -> Duration {
+    let grace = cached_gc_grace(&*checker.disk.node);
+    Duration::from_millis(grace.0.saturating_mul(7).clamp(MIN_SCAN_PERIOD_MS, MAX_SCAN_PERIOD_MS))
+}
+
 /// Runs each full scan when it is due.
 pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedScanState) {
     let disk = checker.disk;
@@ -94,9 +102,7 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
         let has_loss = lost_tracker.needs_scan();
         *disk.progress.check.scanned_epoch.lock() = saved_state.layout.filter(|_| !has_loss);
         let is_urgent = pressure_began || has_loss || disk.scan_progress.is_scan_requested();
-        let Some(running) =
-            saved_state.next_due_scan(layout, is_urgent, now_ms(), checker.scan_interval() * FULL_SCAN_INTERVAL_FACTOR)
-        else {
+        let Some(running) = saved_state.next_due_scan(layout, is_urgent, now_ms(), full_scan_period(checker)) else {
             sleep_until_next_poll().await;
             continue;
         };
@@ -327,9 +333,7 @@ impl FullScan<'_, '_> {
             return MIN_STEP_DELAY;
         }
         let steps = self.checker.disk.store.usage().chunks / PIECES_PER_STEP as u64 + 1;
-        (self.checker.scan_interval() * FULL_SCAN_INTERVAL_FACTOR)
-            .div_f64(steps as f64 * 2.0)
-            .clamp(MIN_STEP_DELAY, MAX_STEP_DELAY)
+        full_scan_period(self.checker).div_f64(steps as f64 * 2.0).clamp(MIN_STEP_DELAY, MAX_STEP_DELAY)
     }
 
     /// Sleeps for `delay` and returns `true`, or returns `false` early if another scan must replace this one.
