@@ -90,7 +90,7 @@ planted-faults: deps-build
 	python3 tests/simulation/planted_faults.py
 
 # See docs/reference/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
-.PHONY: bench bench-report bench-compare bench-limits bench-micro
+.PHONY: bench bench-report bench-compare bench-limits bench-micro bench-rows
 SERVERS ?= server cluster
 bench: build floor
 	scripts/bench $(CAIRN) $(SERVERS) $(BENCH)
@@ -106,6 +106,11 @@ bench-limits: build
 
 bench-micro: deps-build
 	$(CARGO) bench --workspace --locked $(OPTIMIZED) --bench micro -- --warm-up-time 0.5 --measurement-time 2 --sample-size 20
+
+# One metadata group at each power of ten from a million objects up to ROWS. It needs about 300 bytes for each in TMPDIR.
+ROWS ?= 100000000
+bench-rows: deps-build
+	$(CARGO) bench --workspace --locked $(OPTIMIZED) --bench rows -- $(ROWS)
 
 # The unit tests with new random inputs, and many more of them for the fuzz targets. CAIRN_FUZZ_SEED repeats a run.
 INPUTS ?= 1000000

@@ -9,6 +9,7 @@ use cairn_cli_admin::fault::FaultCommand;
 use cairn_cli_admin::gc::GcCommand;
 use cairn_cli_admin::grants::{GrantArgs, ListGrantsArgs, RevokeArgs};
 use cairn_cli_admin::identities::{IamGroupCommand, KeyCommand, PolicyCommand, UserCommand};
+use cairn_cli_admin::metadata_groups::MetadataGroupCommand;
 use cairn_cli_admin::redundancy::ConfigChangeFlags;
 use cairn_cli_admin::replication::ReplicationSubcommand;
 use cairn_cli_admin::storage_rules::BucketCommand;
@@ -107,6 +108,9 @@ pub enum CliCommand {
     /// List, drain and remove disks.
     #[command(subcommand)]
     Disk(MemberCommand),
+    /// Keep a metadata group on chosen disks.
+    #[command(subcommand)]
+    MetadataGroup(MetadataGroupCommand),
     /// Show a gateway's requests as they end, with where their time went and why they were refused.
     ///
     /// A line has the time, request id, address, user, status, operation, path and duration. Then follow the waits, the
@@ -334,16 +338,20 @@ pub enum ConfigCommand {
     /// usage reaches `gc-pressure` (90%) of the space outside its reserve. A `gc-grace`
     /// below an hour can lose data, and is only for tests.
     ///
+    /// Objects of up to 16 KiB are stored inline, in their bucket's metadata group. Once a group holds `inline-limit` of
+    /// them, new ones over 1 KiB become chunks. The default, auto, is 64 GiB, or less on small disks.
+    ///
     /// With `own-buckets` off, every user but root needs a policy that allows `s3:CreateBucket`. Users keep their
     /// rights in the buckets that they own.
     Set {
         /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,
-        /// `out-after`, `dedup`, `average-chunk`, `compression`, `minio-defaults` or `own-buckets`.
+        /// `out-after`, `dedup`, `average-chunk`, `compression`, `inline-limit`, `minio-defaults` or `own-buckets`.
         #[arg(value_name = "NAME")]
         name: String,
         /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
         /// `gc-pressure`, a disk usage threshold such as 90%, or off. For `dedup`, `average-chunk` and `compression`, a
-        /// value as for `cairn bucket set`; encrypted objects are neither deduplicated nor compressed. Otherwise a
+        /// value as for `cairn bucket set`; encrypted objects are neither deduplicated nor compressed. For
+        /// `inline-limit`, a size such as 64GiB, or auto. Otherwise a
         /// duration such as 12h; `history-window` may also be off. `minio-defaults` and `own-buckets` are on or off.
         value: String,
         #[command(flatten)]

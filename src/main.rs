@@ -131,6 +131,9 @@ fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
         CliCommand::Status { endpoint } => box_command(async move { cluster::show_status(&endpoint).await }),
         CliCommand::Node(member) => box_command(cluster::run_member_command("nodes", member)),
         CliCommand::Disk(member) => box_command(cluster::run_member_command("disks", member)),
+        CliCommand::MetadataGroup(command) => {
+            box_command(cairn_cli_admin::metadata_groups::run_metadata_group_command(command))
+        }
         CliCommand::Explain { subcommand: Some(args), .. } => {
             box_command(async move { check::explain_access(&args).await })
         }

@@ -12,7 +12,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("History and backup commands", &["snapshot", "history", "rewind", "fork", "backup", "replication", "restore"]),
     ("Access commands", &["user", "group", "policy", "key", "grant", "revoke", "grants", "quota"]),
     ("Provisioning and testing commands", &["apply", "export", "fault"]),
-    ("Cluster commands", &["status", "health", "node", "disk", "config", "upgrade", "gc", "clock"]),
+    ("Cluster commands", &["status", "health", "node", "disk", "metadata-group", "config", "upgrade", "gc", "clock"]),
     (
         "Diagnostic and repair commands",
         &["trace", "explain", "fsck", "scrub", "bench", "rebuild-index", "move-metadata", "recover"],

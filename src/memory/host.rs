@@ -6,9 +6,9 @@ use cairn_storage::text_file;
 
 use super::plan::DefaultMemoryBudget;
 
-/// The largest default budget by which caches are sized without a cgroup limit, where other processes probably share
-/// the machine.
-const MAX_CACHE_BASIS: usize = 4 << 30;
+/// Without a cgroup limit, other processes probably share the machine. Caches are then sized for a budget of this many
+/// bytes or a quarter of the RAM, whichever is more.
+const SMALL_CACHE_BASIS: usize = 4 << 30;
 /// The default budget if `/proc` is not mounted.
 const FALLBACK_BUDGET: usize = 2 << 30;
 
@@ -36,7 +36,9 @@ impl HostMemory {
     pub fn default_budget(&self) -> DefaultMemoryBudget {
         match (self.cgroup_limit, self.ram) {
             (Some(limit), _) => DefaultMemoryBudget::uniform(limit / 4 * 3),
-            (None, Some(ram)) => DefaultMemoryBudget { total: ram / 2, cache_basis: (ram / 2).min(MAX_CACHE_BASIS) },
+            (None, Some(ram)) => {
+                DefaultMemoryBudget { total: ram / 2, cache_basis: (ram / 2).min(SMALL_CACHE_BASIS).max(ram / 4) }
+            }
             (None, None) => DefaultMemoryBudget::uniform(FALLBACK_BUDGET),
         }
     }
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_machine_gives_more_to_transfers_and_no_more_to_caches() {
+    fn a_large_machine_sizes_transfers_by_half_of_its_ram_and_caches_by_a_quarter() {
         for (serves_s3, disks) in [(true, 3), (true, 0), (false, 12)] {
             let plan = |ram_gib: usize, total| {
                 let default = HostMemory { ram: Some(ram_gib << 30), cgroup_limit: None }.default_budget();
@@ -144,6 +146,7 @@ mod tests {
             let large = plan(64, None);
             let explicit = plan(64, Some(32 << 30));
             assert_eq!(large.total, explicit.total);
+            let quarter = plan(64, Some(16 << 30));
             for part in MemoryPart::ALL {
                 match part {
                     MemoryPart::Uploads | MemoryPart::Responses | MemoryPart::PeerChunks => {
@@ -156,7 +159,10 @@ mod tests {
                         large.limit(MemoryPart::Uploads).max(large.limit(MemoryPart::PeerChunks))
                     ),
                     MemoryPart::Connections => assert_eq!(large.limit(part) > small.limit(part), serves_s3),
-                    _ => assert_eq!(large.limit(part), small.limit(part), "{part:?}"),
+                    _ => {
+                        assert_eq!(plan(16, None).limit(part), small.limit(part), "{part:?}");
+                        assert_eq!(large.limit(part), quarter.limit(part), "{part:?}");
+                    }
                 }
             }
         }

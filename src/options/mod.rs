@@ -237,9 +237,9 @@ pub struct SettingArgs {
     #[arg(long, env = "CAIRN_BOOTSTRAP_EXPECT", value_name = "N", help_heading = section::CLUSTER)]
     pub bootstrap_expect: Option<usize>,
 
-    /// Number of metadata groups besides the root group, 1 to 64 [default: 4]
+    /// Number of metadata groups besides the root group, 1 to 64 [default: 16 for several nodes, otherwise 4]
     ///
-    /// Read only when the cluster is formed.
+    /// Read only when the cluster is formed, with several nodes if `--bootstrap-expect` is above 1. Give a single server 16 if it will grow into a cluster.
     #[arg(long, env = "CAIRN_METADATA_GROUPS", value_name = "N", help_heading = section::CLUSTER)]
     pub metadata_groups: Option<u32>,
 

@@ -322,7 +322,7 @@ impl SettingArgs {
             metrics: self.metrics.map(Into::into),
             mdns: self.mdns.unwrap_or(false),
             bootstrap_expect: self.bootstrap_expect,
-            metadata_groups: self.metadata_groups.unwrap_or(4),
+            metadata_groups: self.metadata_groups.unwrap_or(if self.bootstrap_expect > Some(1) { 16 } else { 4 }),
             failures: self.failures,
             redundancy: self.redundancy,
             out_after: self.out_after.map(Into::into),

@@ -159,6 +159,8 @@ def call_with_target(directory, target):
         api("end_restore")
         for operation in ["early_gc_size", "early_gc_groups", "early_gc_disks", "early_gc"]:
             api(operation)
+        api("pin_group", 1, disks=",".join(voter["disk"] for voter in status["groups"][1]["voters"]))
+        api("unpin_group", 1)
         api("drain", "disks", disk)
         api("undrain", "disks", disk)
         api("remove", "disks", disk, force="", **{"accept-data-loss": ""})

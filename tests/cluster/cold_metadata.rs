@@ -151,6 +151,27 @@ async fn in_full_a_burst_of_single_cold_deletes_leaves_other_buckets_readable() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn in_full_every_voter_preloads_the_rows_of_cold_overwrites() {
+    const OVERWRITES: usize = 600;
+    let Some(setup) = ColdMetadataCluster::start(KEYS).await else { return };
+    let s3 = &setup.cluster.s3();
+    let started = Instant::now();
+    let overwrite = |key: String| async move { s3.put("large", &key, vec![2]).await };
+    futures::stream::iter(scattered_keys().take(OVERWRITES)).for_each_concurrent(64, overwrite).await;
+    println!("{:.0} overwrites a second", OVERWRITES as f64 / started.elapsed().as_secs_f64());
+    for node in &setup.metrics_addresses {
+        let count = async |phase| {
+            super::leases::read_counter(node, &format!("cairn_raft_block_reads_total{{phase=\"{phase}\"}}")).await
+        };
+        let reads = async || count("preload").await + count("apply").await;
+        eventually("the voter applies the overwrites", TIMEOUT, async || reads().await > OVERWRITES as u64 / 2).await;
+        let [preloaded, applied] = [count("preload").await, count("apply").await];
+        println!("block reads: {preloaded} preloaded, {applied} inside apply");
+        assert!(applied < preloaded / 4);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_remote_query_stops_when_its_client_leaves() {
     let Some(setup) = ColdMetadataCluster::start(50).await else { return };
     let s3 = setup.cluster.s3();

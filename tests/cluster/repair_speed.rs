@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use futures::future::join_all;
 
 use super::TestCluster;
@@ -97,6 +98,34 @@ impl RepairCluster {
         std::fs::remove_dir_all(metadata.path().join("index")).expect("the index is removed");
     }
 
+    fn mount_on_each_disk(&self, volumes: impl Iterator<Item = MemoryVolume>) -> Vec<MountedVolume> {
+        let mounts =
+            volumes.zip(&self.disks).map(|(volume, disk)| MountedVolume::mount(volume, &disk.join("chunks/segments")));
+        mounts.collect::<Option<_>>().expect("file systems can be mounted")
+    }
+
+    fn mount_segment_volumes(&self) -> Vec<MountedVolume> {
+        self.mount_on_each_disk(std::iter::repeat_with(MemoryVolume::default))
+    }
+
+    /// Empties the first disk, and restarts all servers with empty caches.
+    async fn restart_on_hard_disks_with_one_emptied(
+        &mut self,
+        volumes: Vec<MountedVolume>,
+        slowdown: u32,
+    ) -> Vec<MountedVolume> {
+        self.empty_first_disk().await;
+        self.cluster.terminate(1).await;
+        self.cluster.terminate(2).await;
+        let volumes = self.mount_on_each_disk(volumes.into_iter().map(MountedVolume::unmount));
+        volumes.iter().for_each(|volume| volume.set_timing(DiskTiming::SlowedHardDisk(slowdown)));
+        self.cluster.restart(1);
+        self.cluster.restart(2);
+        self.cluster.restart_gateway().await;
+        self.cluster.restart(0);
+        volumes
+    }
+
     /// Returns the sum of a server's samples of a metric, or 0 if it has none or is starting.
     async fn sum_metric(&self, server: usize, sample: &str) -> f64 {
         let Ok(response) = self.servers[server].send("GET", "/_cairn/metrics", "", Vec::new()).await else {
@@ -168,24 +197,36 @@ async fn in_full_the_disks_of_other_nodes_distinguish_repair_from_client_reads()
     setup.cluster.wait_until_healthy(TIMEOUT).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_hard_disk_of_objects_beyond_the_inline_limit_is_rebuilt() {
+    const OBJECTS: u64 = 3000;
+    const LEN: usize = 10 << 10;
+    let mut setup = RepairCluster::start(false).await;
+    setup.cluster.try_cli(&["config", "set", "inline-limit", "0"]).await.expect("the limit is set");
+    let s3 = setup.cluster.s3();
+    setup.cluster.wait_for_status(TIMEOUT, |status| status["groups"][1]["at_inline_limit"] == true).await;
+    let volumes = setup.mount_segment_volumes();
+    let put = async |key: u64| s3.put(BUCKET, &key.to_string(), seeded_body(key, LEN)).await;
+    futures::stream::iter(0..OBJECTS).for_each_concurrent(32, put).await;
+    setup.cluster.wait_until_healthy(TIMEOUT).await;
+    assert_eq!(setup.cluster.chunk_counts().await, [OBJECTS; 3]);
+
+    let _volumes = setup.restart_on_hard_disks_with_one_emptied(volumes, 1).await;
+    let from = setup.wait_until_rebuilt(1.0, TIMEOUT).await;
+    let to = setup.wait_until_rebuilt(0.95 * (OBJECTS * LEN as u64) as f64, TIMEOUT).await;
+    println!("{:.0} chunks of 10 KiB a second", (to.1 - from.1) / LEN as f64 / (to.0 - from.0).as_secs_f64());
+    setup.cluster.wait_until_healthy(TIMEOUT).await;
+    assert_eq!(setup.cluster.chunk_counts().await, [OBJECTS; 3]);
+    setup.cluster.try_cli(&["fsck", "--verify"]).await.expect("every copy is intact");
+}
+
 async fn measure_repair(has_shards: bool, clients: usize, slowdown: u32) {
     let chunks = if has_shards { 192 } else { 64 };
     let mut setup = RepairCluster::start(has_shards).await;
-    let directories: Vec<_> = setup.disks.iter().map(|disk| disk.join("chunks/segments")).collect();
-    let mount = |volume, at: &PathBuf| MountedVolume::mount(volume, at).expect("file systems can be mounted");
-    let mut volumes: Vec<_> = directories.iter().map(|at| mount(MemoryVolume::default(), at)).collect();
+    let volumes = setup.mount_segment_volumes();
     setup.put_objects(chunks).await;
     let total = (chunks * CHUNK_LEN / setup.data_pieces as u64) as f64;
-    // Restart with empty caches.
-    setup.empty_first_disk().await;
-    setup.cluster.terminate(1).await;
-    setup.cluster.terminate(2).await;
-    volumes = volumes.into_iter().zip(&directories).map(|(volume, at)| mount(volume.unmount(), at)).collect();
-    volumes.iter().for_each(|volume| volume.set_timing(DiskTiming::SlowedHardDisk(slowdown)));
-    setup.cluster.restart(1);
-    setup.cluster.restart(2);
-    setup.cluster.restart_gateway().await;
-    setup.cluster.restart(0);
+    let volumes = setup.restart_on_hard_disks_with_one_emptied(volumes, slowdown).await;
     let (started, _) = setup.wait_until_rebuilt(1.0, TIMEOUT).await;
     let time_limit = Duration::from_secs(12) * slowdown;
     let rebuild = async {

@@ -68,6 +68,8 @@ bodies! {
         /// Whether the setting `own-buckets` is off.
         #[serde(default)]
         pub new_buckets_need_policy: bool,
+        /// The setting `inline-limit`; null if it is automatic.
+        pub inline_limit_bytes: Option<u64>,
         pub time_ms: u64,
         pub groups: Vec<GroupExportSource>,
         pub lease_ms: u64,

@@ -51,6 +51,10 @@ routes! {
     undrain(kind, id) => HealthReport = POST "admin/v1/{kind}/{id}/undrain", "Decommission";
     /// Remove a node or disk. One that is not drained needs `force`, and a loss of data needs `accept-data-loss`.
     remove(kind, id) ["accept-data-loss", "force"] => HealthReport = POST "admin/v1/{kind}/{id}/remove";
+    /// Keep a metadata group's voters on `disks`, a list of IDs with commas.
+    pin_group(group) ["disks"] => HealthReport = POST "admin/v1/metadata-groups/{group}/pin", "ConfigUpdate";
+    /// Let the cluster place a metadata group's voters again.
+    unpin_group(group) => HealthReport = POST "admin/v1/metadata-groups/{group}/unpin", "ConfigUpdate";
     /// Show the cluster-wide settings.
     config() => settings::ClusterSettingsReport = GET "admin/v1/config", "ServerInfo";
     /// Change a setting. Durations take `ms`, `gc-pressure` takes `percent` (or `off`), and the others take `value`.

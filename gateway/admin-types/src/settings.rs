@@ -21,6 +21,8 @@ bodies! {
         pub minio_defaults: Option<bool>,
         /// Whether users can create buckets without a policy.
         pub own_buckets: Option<bool>,
+        /// The bytes of small objects that a metadata group may store inline, or `auto`.
+        pub inline_limit: Option<String>,
         #[serde(flatten)]
         #[cfg_attr(test, schemars(with = "Option<crate::openapi_test::StorageRule>"))]
         pub storage_rule: Option<StorageRule>,

@@ -191,6 +191,18 @@ bodies! {
         pub buckets: Option<u64>,
         pub objects: Option<u64>,
         pub object_bytes: Option<u64>,
+        /// An estimate of the space that each voter takes. This and the next three are null for the root group, and
+        /// below cluster level 7.
+        pub metadata_bytes: Option<u64>,
+        /// The part of `metadata_bytes` that the bodies of small objects take.
+        pub inline_bytes: Option<u64>,
+        /// Averaged over about half a minute.
+        pub writes_per_second: Option<u64>,
+        pub reads_per_second: Option<u64>,
+        /// Whether new objects over 1 KiB are stored as chunks.
+        #[serde(default)] pub at_inline_limit: bool,
+        /// The disks that the operator has chosen for the voters.
+        #[serde(default)] pub pinned_disks: Vec<String>,
     }
 
     #[derive(Default, Eq)]

@@ -137,6 +137,11 @@ impl DataPath {
         self.shared.client.level()
     }
 
+    /// Whether a new body of `len` bytes may be stored in the metadata of `group`.
+    pub fn is_short_enough_to_inline(&self, group: GroupId, len: u64) -> bool {
+        self.shared.is_short_enough_to_inline(group, len)
+    }
+
     /// Fails with `ServiceUnavailable` if a new object could reach only one node of a cluster that requires two.
     /// [`Self::store_body`] checks this itself; operations that create an object from stored data must call it.
     pub fn require_second_node(&self) -> Result<(), S3Error> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_storage_api::client::Client;
+use cairn_storage_base::types::GroupId;
 use tokio::sync::Notify;
 
 use crate::hash::HashScheduler;
@@ -24,4 +25,10 @@ pub(crate) struct DataPathState {
     pub(crate) hash_scheduler: HashScheduler,
     /// Wakes the uploads that have put off hashing a chunk while they wait for their earlier chunks to be written.
     pub(crate) hashing_resumed: Notify,
+}
+
+impl DataPathState {
+    pub(crate) fn is_short_enough_to_inline(&self, group: GroupId, len: u64) -> bool {
+        len <= self.settings.inline_max as u64 && len <= self.client.map().group_layout.max_inline_len(group) as u64
+    }
 }

@@ -60,7 +60,7 @@ pub(crate) async fn store_body(
     shared.writer.require_second_node()?;
     let new_hasher = if spec.may_inline || spec.key.is_some() { BodyHasher::new } else { BodyHasher::for_part };
     let body_hasher = new_hasher(spec.sha256.is_some(), spec.checksum.algorithm);
-    let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
+    let inline = spec.may_inline && shared.is_short_enough_to_inline(group, spec.length);
     let mut nonce_and_tag = None;
     let mut pending = PendingPieces::default();
     let (hashes, size, DescribedBody { body, age_timer }) = if inline || spec.length == 0 {

@@ -203,4 +203,6 @@ fn only_the_common_prefix_of_the_rules_is_scanned() {
     assert_eq!(common_rule_prefix(&[off.clone(), uploads_only]), None);
     assert_eq!(common_rule_prefix(&[rule_with_prefix("log/ä"), off, rule_with_prefix("log/ö")]), Some("log/"));
     assert_eq!(common_rule_prefix(&[rule_with_prefix("a"), rule_with_prefix("b")]), Some(""));
+    let rules = ["tmp/", "log/b", "log/", "tmp/", "log/a/", "log"].map(rule_with_prefix);
+    assert_eq!(disjoint_rule_prefixes(&rules, LifecycleRule::acts_on_versions), ["log", "tmp/"]);
 }

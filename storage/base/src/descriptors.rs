@@ -10,6 +10,8 @@ use std::sync::OnceLock;
 
 use rustix::io::Errno;
 
+use crate::memory;
+
 /// Descriptors for the standard streams, the runtime, listening sockets and logs.
 const FDS_PER_PROCESS: usize = 32;
 /// Descriptors that a disk needs besides its caches: locks, logs, directories and files that are being written.
@@ -19,6 +21,9 @@ const CACHES_PER_DISK: usize = 3;
 /// RocksDB raises a lower `max_open_files` to this value.
 const MIN_FILES_PER_CACHE: usize = 20;
 const MAX_FILES_PER_CACHE: usize = 256;
+/// Under a high limit, a disk's two databases keep more table files open. This many hold 256 GiB of metadata.
+const MAX_FILES_PER_DATABASE: usize = 8192;
+const DATABASES_PER_DISK: usize = 2;
 /// Every caller has a connection for each disk, so the internal port's limit grows with the disks, within a range.
 const INTERNAL_CONNECTIONS_PER_DISK: usize = 100;
 const MIN_INTERNAL_CONNECTIONS: usize = 4096;
@@ -35,6 +40,8 @@ static INSTALLED_LIMITS: OnceLock<DescriptorLimits> = OnceLock::new();
 pub struct DescriptorLimits {
     /// For each cache of open files.
     pub per_cache: usize,
+    /// For the cache of a disk's metadata or chunk index instead; at least `per_cache`.
+    pub per_database: usize,
     /// For the S3 and console ports together.
     pub client_connections: usize,
     /// For clients beyond that limit, which get health checks and `SlowDown`.
@@ -57,7 +64,10 @@ impl DescriptorLimits {
         let per_disk = available / 2 / disks.max(1);
         let per_cache =
             (per_disk.saturating_sub(FDS_PER_DISK) / CACHES_PER_DISK).clamp(MIN_FILES_PER_CACHE, MAX_FILES_PER_CACHE);
-        let for_disks = disks.saturating_mul(FDS_PER_DISK + CACHES_PER_DISK * per_cache);
+        // More files are worth less than connections, so for those the disks get only up to a quarter.
+        let per_database = ((per_disk / 2).saturating_sub(FDS_PER_DISK + per_cache) / DATABASES_PER_DISK)
+            .clamp(per_cache, MAX_FILES_PER_DATABASE);
+        let for_disks = disks.saturating_mul(FDS_PER_DISK + per_cache + DATABASES_PER_DISK * per_database);
         let max_for_disks = available / 4 * 3;
         let network = available - for_disks.min(max_for_disks);
 
@@ -75,6 +85,7 @@ impl DescriptorLimits {
         };
         Self {
             per_cache,
+            per_database,
             client_connections: (incoming - internal).max(1),
             overflow_connections,
             internal_connections: internal.max(2),
@@ -92,7 +103,9 @@ impl DescriptorLimits {
     /// Returns RocksDB's `max_open_files` and `table_cache_numshardbits`. Each shard's capacity is rounded up, so a
     /// small cache with many shards would exceed its limit.
     pub fn table_cache_options(&self) -> (i32, i32) {
-        (self.per_cache as i32, if self.per_cache < MAX_FILES_PER_CACHE { 2 } else { 6 })
+        // Each open table also takes a few KiB of memory.
+        let files = self.per_database.min(memory::scale_to_budget(MAX_FILES_PER_DATABASE, self.per_cache));
+        (files as i32, if self.per_cache < MAX_FILES_PER_CACHE { 2 } else { 6 })
     }
 }
 
@@ -134,7 +147,7 @@ mod tests {
             let limits = DescriptorLimits::from_open_file_limit(limit, disks, serves_s3);
             let clients = limits.client_connections + limits.overflow_connections;
             let connections = clients + limits.internal_connections + 2 * limits.auxiliary_connections;
-            let files = FDS_PER_PROCESS + disks * (FDS_PER_DISK + CACHES_PER_DISK * limits.per_cache);
+            let files = FDS_PER_PROCESS + disks * (FDS_PER_DISK + limits.per_cache + DATABASES_PER_DISK * limits.per_database);
             prop_assert!(limits.covers_disks || limit < 40 + 150 * disks);
             prop_assert!(connections + files < limit || !limits.covers_disks || limit < 128, "{limits:?}");
         }
@@ -146,6 +159,12 @@ mod tests {
         assert_eq!((limits.table_cache_options(), limits.internal_connections), ((256, 6), 4096));
         assert!(limits.client_connections > 20_000);
         assert_eq!(DescriptorLimits::from_open_file_limit(65_536, 72, true).internal_connections, 7200);
+    }
+
+    #[test]
+    fn the_databases_keep_more_files_open_under_a_higher_limit() {
+        let open_files = |limit| DescriptorLimits::from_open_file_limit(limit, 6, true).table_cache_options().0;
+        assert_eq!([16_384, 65_536, 524_288].map(open_files), [256, 1212, 8192]);
     }
 
     #[test]

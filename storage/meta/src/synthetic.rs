@@ -5,18 +5,29 @@ use cairn_storage_api::meta::command::{Command, CommandBatch, CommandEnvelope, N
 use cairn_storage_api::meta::record::{BucketRecord, ChunkEntry, ETag, ObjectAttributes};
 use cairn_storage_base::types::{BucketId, DiskId, MAX_INLINE_LEN, ManifestId, OperationId, UnixMillis, UserId};
 
+#[derive(Clone, Copy)]
+struct ObjectShape {
+    chunks: u64,
+    chunk_len: u32,
+}
+
+const LARGE_OBJECT: ObjectShape = ObjectShape { chunks: 8, chunk_len: 8 << 20 };
+const SMALL_OBJECT: ObjectShape = ObjectShape { chunks: 1, chunk_len: 10 << 10 };
+
 /// An endless log of small-object puts. The same seed yields the same log.
 #[derive(Debug, Clone)]
 pub struct SyntheticLoad {
     bucket: BucketId,
     seed: u64,
     next_number: u64,
+    /// How many keys of chunked objects were written.
+    chunked_keys: u64,
     time_ms: UnixMillis,
 }
 
 impl SyntheticLoad {
     pub fn new(bucket: BucketId, seed: u64) -> Self {
-        Self { bucket, seed, next_number: 0, time_ms: 1_700_000_000_000 }
+        Self { bucket, seed, next_number: 0, chunked_keys: 0, time_ms: 1_700_000_000_000 }
     }
 
     /// Returns the log entry that creates the bucket. It must be applied before all others.
@@ -53,12 +64,34 @@ impl SyntheticLoad {
     /// Returns a log entry of `count` puts of objects of 64 MiB in eight chunks, under ten prefixes; see
     /// [`SyntheticLoad::object_key`].
     pub fn next_chunked_put_batch(&mut self, count: usize) -> CommandBatch {
+        self.next_new_key_batch(count, LARGE_OBJECT)
+    }
+
+    /// Like [`SyntheticLoad::next_chunked_put_batch`], for objects of one chunk of 10 KiB.
+    pub fn next_one_chunk_put_batch(&mut self, count: usize) -> CommandBatch {
+        self.next_new_key_batch(count, SMALL_OBJECT)
+    }
+
+    /// Like [`SyntheticLoad::next_one_chunk_put_batch`], for random keys that it has written.
+    pub fn next_overwrite_batch(&mut self, count: usize) -> CommandBatch {
         self.time_ms += 1;
-        let envelopes = (0..count).map(|_| self.next_chunked_put_envelope()).collect();
+        let overwrite = |_| {
+            let key_number = 1 + self.derive_random(self.next_number) % self.chunked_keys.max(1);
+            self.next_chunked_put_envelope(key_number, SMALL_OBJECT)
+        };
+        let envelopes = (0..count).map(overwrite).collect();
         CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
-    fn next_chunked_put_envelope(&mut self) -> CommandEnvelope {
+    fn next_new_key_batch(&mut self, count: usize, shape: ObjectShape) -> CommandBatch {
+        self.time_ms += 1;
+        let envelopes =
+            (1..=count as u64).map(|new| self.next_chunked_put_envelope(self.chunked_keys + new, shape)).collect();
+        self.chunked_keys += count as u64;
+        CommandBatch { stamped_ms: self.time_ms, envelopes }
+    }
+
+    fn next_chunked_put_envelope(&mut self, key_number: u64, shape: ObjectShape) -> CommandEnvelope {
         let sequence = self.next_number;
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.seed.to_be_bytes());
@@ -68,19 +101,19 @@ impl SyntheticLoad {
             for (word, bytes) in hash.chunks_exact_mut(8).enumerate() {
                 bytes.copy_from_slice(&self.derive_random((sequence << 8) + (number << 3) + word as u64).to_be_bytes());
             }
-            ChunkEntry::new(hash, 8 << 20)
+            ChunkEntry::new(hash, shape.chunk_len)
         };
         let body = NewBody::Chunks {
             id: ManifestId(id),
-            chunks: (0..8).map(chunk).collect(),
+            chunks: (0..shape.chunks).map(chunk).collect(),
             disks: (1..=3).map(|number| DiskId([number; 16])).collect(),
-            acknowledged: vec![0b111; 8],
-            homes: vec![0b111; 8],
+            acknowledged: vec![0b111; shape.chunks as usize],
+            homes: vec![0b111; shape.chunks as usize],
             oldest_touch_age_ms: 0,
             round: 0,
             is_pending: false,
         };
-        self.next_put_envelope(self.object_key(sequence), 64 << 20, id, body)
+        self.next_put_envelope(self.object_key(key_number), shape.chunks * u64::from(shape.chunk_len), id, body)
     }
 
     fn next_put_envelope(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> CommandEnvelope {

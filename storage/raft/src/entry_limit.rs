@@ -2,10 +2,7 @@
 //! a thousand small commands would hold them up for a thousand seeks.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
-
-use cairn_storage_base::runtime;
-use rocksdb::perf::{PerfContext, PerfMetric};
+use std::time::Duration;
 
 /// How long an entry should take to apply.
 const TARGET_APPLY_TIME: Duration = Duration::from_millis(100);
@@ -28,25 +25,8 @@ impl EntryCommandLimit {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Applies `commands` commands on this thread, and adjusts the limit.
-    pub(crate) fn run_apply_and_adjust_limit<T>(&self, commands: usize, apply: impl FnOnce() -> T) -> T {
-        // The cache depends on the timing of RocksDB's threads, which a seed cannot reproduce.
-        if commands == 0 || runtime::is_simulated() {
-            return apply();
-        }
-        let counters = PerfContext::default();
-        let started = Instant::now();
-        let before = counters.metric(PerfMetric::BlockReadCount);
-        let result = apply();
-        self.adjust_limit_after_apply(
-            commands,
-            counters.metric(PerfMetric::BlockReadCount).saturating_sub(before),
-            started.elapsed(),
-        );
-        result
-    }
-
-    fn adjust_limit_after_apply(&self, commands: usize, block_reads: u64, elapsed: Duration) {
+    /// Adjusts the limit after `commands` were preloaded and applied in `elapsed`, with this many reads in all.
+    pub(crate) fn adjust_limit_after_apply(&self, commands: usize, block_reads: u64, elapsed: Duration) {
         let reading_us = elapsed.as_micros().min(MAX_READ_TIME.as_micros() * u128::from(block_reads));
         let fitting = (TARGET_APPLY_TIME.as_micros() * commands as u128).checked_div(reading_us);
         let fitting = fitting.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);

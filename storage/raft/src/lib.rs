@@ -29,6 +29,7 @@ mod hole;
 mod lease;
 mod log_cache;
 mod log_store;
+mod preload;
 mod proposer;
 mod reader;
 mod replica_tasks;

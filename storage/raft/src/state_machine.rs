@@ -9,6 +9,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::runtime;
@@ -23,6 +24,7 @@ use crate::consensus::{
 };
 use crate::disk_db::DiskDb;
 use crate::entry_limit::EntryCommandLimit;
+use crate::preload::{BlockReads, ColdRowDetector, preload_rows};
 use crate::store::{SnapshotFrames, StateMachineStore};
 
 /// The openraft instance of one replica.
@@ -48,6 +50,7 @@ pub struct StateMachineAdapter {
     state_error: StateErrorCell,
     apply_gate: Arc<ApplyGate>,
     entry_limit: Arc<EntryCommandLimit>,
+    cold_rows: ColdRowDetector,
     /// The index of the last entry whose commands may have been rejected because of damage on this disk; 0 if none. A
     /// new replica would accept those commands, so it must not replay the log up to this index.
     unrepeatable_index: Arc<AtomicU64>,
@@ -80,6 +83,7 @@ impl StateMachineAdapter {
             state_error,
             apply_gate,
             entry_limit,
+            cold_rows: ColdRowDetector::default(),
             unrepeatable_index,
         })
     }
@@ -134,17 +138,25 @@ impl StateMachineAdapter {
         let is_sole_member = pending.membership.is_none() && is_only_member(&self.membership, &self.db);
         let db = self.db.clone();
         let unrepeatable_index = self.unrepeatable_index.clone();
-        let limit = self.entry_limit();
         if let Some(membership) = pending.membership.take() {
             self.membership = membership;
         }
         let marker = codec::encode_marker(Some(&applied), &self.membership)?;
         let entries = std::mem::take(&mut pending.entries);
-        let results = self
+        let commands = entries.iter().map(|(_, proposal)| proposal.batch().envelopes.len()).sum();
+        let started = Instant::now();
+        let mut preloaded = Vec::new();
+        if self.cold_rows.should_preload() {
+            let batches: Vec<_> = entries.iter().map(|(_, proposal)| &**proposal.batch()).collect();
+            preloaded = Box::pin(preload_rows(&self.db.preload_threads, &self.store, &batches)).await;
+        }
+        let is_timed = self.cold_rows.should_time_reads();
+        let (results, reads) = self
             .run_blocking(move |store| {
                 let entries: Vec<_> = entries.iter().map(|(index, proposal)| (*index, &**proposal.batch())).collect();
-                let commands = entries.iter().map(|(_, batch)| batch.envelopes.len()).sum();
-                match limit.run_apply_and_adjust_limit(commands, || db.with_tombstone_count(|| store.apply(&entries, &marker))) {
+                let apply = || db.with_tombstone_count(|| store.apply(&entries, &marker));
+                let (result, reads) = BlockReads::measure(commands, is_timed, apply);
+                let results = match result {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
                     Err(ref error @ StoreError::Disk(ref why))
                         if is_sole_member && db.record_if_damage(error.database_error_kind(), why) =>
@@ -154,7 +166,8 @@ impl StateMachineAdapter {
                         store.apply_around_damage(&entries, &marker)
                     }
                     result => result,
-                }
+                };
+                Ok((results?, reads))
             })
             .await
             .map_err(|error| {
@@ -171,7 +184,24 @@ impl StateMachineAdapter {
         self.next_apply_index.send_replace(applied.index() + 1);
         pending.send_results_to_responders(results);
         *pending = ApplyBatch::default();
+        if commands > 0 {
+            self.adapt_to_block_reads(preloaded, reads, started);
+        }
         Ok(())
+    }
+
+    /// Decides from a batch's reads how large the next entries may be, and whether their rows are preloaded.
+    fn adapt_to_block_reads(&mut self, preloaded: Vec<BlockReads>, applied: BlockReads, started: Instant) {
+        let preloaded_count: u64 = preloaded.iter().map(|reads| reads.count).sum();
+        for (phase, count) in [("preload", preloaded_count), ("apply", applied.count)] {
+            if count > 0 {
+                metrics::counter!("cairn_raft_block_reads_total", "phase" => phase).increment(count);
+            }
+        }
+        self.entry_limit.adjust_limit_after_apply(applied.commands, preloaded_count + applied.count, started.elapsed());
+        let mut threads = preloaded;
+        threads.push(applied);
+        self.cold_rows.record_batch(&threads);
     }
 
     fn current_snapshot(&self) -> io::Result<Snapshot<SnapshotData>> {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use cairn_storage_api::meta::load::GroupSize;
 use cairn_storage_api::meta::{Command, CommandBatch, Query, QueryResponse, StoreError};
 use cairn_storage_base::types::GroupId;
 use rocksdb::DB;
@@ -63,6 +64,11 @@ pub trait StateMachineStore: Send + Sync + 'static {
     /// Caches the rows that applying `batch` would read, and changes nothing. Blocks for as long as the disk takes, or
     /// until `cancelled` is set.
     fn prefetch(&self, _batch: &CommandBatch, _cancelled: &AtomicBool) {}
+
+    /// Estimates the space that the state takes. Blocks for as long as a few hundred reads take.
+    fn estimate_size(&self) -> GroupSize {
+        GroupSize::default()
+    }
 
     /// Serves a query from memory, or returns `None` if it needs the disk or may take long. Does not block.
     fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, StoreError>;

@@ -165,6 +165,13 @@ impl FakeRepairNode {
         Arc::new(Self { client, cluster, limiter: RepairLimiter::new(1 << 30, 1 << 30), pressure: Mutex::default() })
     }
 
+    /// Creates a cluster of one disk, whose commands and queries go to `meta`.
+    pub fn with_meta_service(meta: Arc<dyn MetaService>) -> Self {
+        let cluster = Self::new(1).cluster.clone();
+        let client = Client::new(meta, cluster.clone());
+        Self { client, cluster, limiter: RepairLimiter::new(1 << 30, 1 << 30), pressure: Mutex::default() }
+    }
+
     /// Creates a cluster whose tables each have 256 equal rows.
     pub fn with_ranges(disks: u8, copies: PlacementRow, shards: Option<(ErasureScheme, PlacementRow)>) -> Arc<Self> {
         let table = |row: PlacementRow| Arc::new(PlacementTable::new(vec![row; 256]).unwrap());

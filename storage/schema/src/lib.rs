@@ -40,6 +40,9 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// The length of the prefix of every key, in bytes: the Raft group's id and the generation.
 pub const KEY_PREFIX_LEN: usize = 8;
 
+/// An encoded inline body of at least this many bytes is stored in a blob file, apart from its key.
+pub const MIN_BLOB_LEN: u64 = 1 << 10;
+
 /// The generation that a new group starts with.
 pub const FIRST_GENERATION: u32 = 1;
 
@@ -135,7 +138,7 @@ fn family_options(cf: MetaCf, cache: &Cache) -> Options {
         // Bodies are written once and read whole, so blob files spare them compaction. `DiskDb::reclaim_space` frees them.
         MetaCf::Inline => {
             options.set_enable_blob_files(true);
-            options.set_min_blob_size(1 << 10);
+            options.set_min_blob_size(MIN_BLOB_LEN);
             options.set_blob_compression_type(DBCompressionType::None);
             options.set_blob_cache(cache);
         }

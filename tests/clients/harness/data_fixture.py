@@ -266,6 +266,13 @@ def fill_conditional_upload(store):
     s3.put_object(**at, Body=b"first")
 
 
+def fill_group_layout(store):
+    """From level 7: an inline limit, and a pinned group."""
+    store.cairn("config", "set", "inline-limit", "100GiB")
+    disks = json.loads(store.cairn("status", "--json"))["disks"]
+    store.cairn("metadata-group", "pin", "1", *(disk["id"] for disk in disks))
+
+
 def text(name):
     """Compressible, and long enough for several frames and content-defined chunks."""
     return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
@@ -304,6 +311,7 @@ def write(archive):
             fill_quota(store)
             fill_shared_copies(store)
             fill_conditional_upload(store)
+            fill_group_layout(store)
             fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:

@@ -109,6 +109,7 @@ def check_conditional_upload(s3: BaseClient) -> None:
 def check(store: Store, ids: dict[str, Any], level: int) -> None:
     if level >= 7:
         check_conditional_upload(store.s3())
+        assert "inline-limit       100.0 GiB" in store.cairn("config", "show")
     if level >= 6:
         assert contents(store.s3(), "copies") == {"part": FIRST_PART, "whole": FIRST_PART + body("last part", 20_000)}
     if level >= 4:

@@ -72,6 +72,8 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
     if level >= 5:
         check_undelete(store)
         check_shared_bodies(store)
+    pinned_disks = json.loads(store.cairn("status", "--json"))["groups"][1]["pinned_disks"]
+    assert len(pinned_disks) == (3 if level >= 7 else 0)
 
     s3, upload = store.s3(), {"Bucket": "plain", "Key": "open", "UploadId": ids["upload"]}
     s3.upload_part(**upload, PartNumber=2, Body=b"end")

@@ -95,6 +95,8 @@ pub struct SimulationPlan {
     /// Whether Raft logs are so short that a lagging replica needs a snapshot.
     pub has_short_logs: bool,
     pub has_commands: bool,
+    /// Whether the groups cross a low inline limit, and the operator's commands also pin them.
+    pub has_growing_groups: bool,
     /// Whether the whole cluster is once without power for days.
     pub has_outage: bool,
     /// Whether garbage is collected early all the time.
@@ -148,6 +150,7 @@ impl SimulationPlan {
             has_read_cache: random(),
             has_short_logs: random(),
             has_commands: random_ratio(2, 3),
+            has_growing_groups: seed % 5 >= 2,
             has_outage: random_ratio(1, 8),
             collects_early,
             loses_majority,
@@ -173,6 +176,7 @@ impl SimulationPlan {
             failures: 1,
             redundancy: "copies",
             has_server: false,
+            has_growing_groups: false,
             has_outage: false,
             has_short_logs: true,
             collects_early,

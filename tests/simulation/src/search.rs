@@ -19,7 +19,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 const PATH_LEN: usize = 64;
 
 /// The counters of rare paths, which `--coverage` requires.
-const RARE_PATH_COUNTERS: [&str; 32] = [
+const RARE_PATH_COUNTERS: [&str; 34] = [
     "cairn_raft_snapshots_installed_total",
     "cairn_raft_lease_waits_total",
     "cairn_raft_recovery_floors_total",
@@ -50,6 +50,8 @@ const RARE_PATH_COUNTERS: [&str; 32] = [
     "cairn_rpc_refused_total",
     "deletions of live pieces checked",
     "drained nodes removed",
+    "groups at their inline limit",
+    "groups pinned",
     "requests that had to succeed during a fault",
     "statuses checked",
 ];

@@ -35,6 +35,9 @@ pub async fn change_setting(
     if name == "history-window" {
         return set_default_history_window(client, value).await;
     }
+    if name == "inline-limit" {
+        return set_inline_limit(client, value).await;
+    }
     if name == "minio-defaults" {
         return set_boolean_setting(client, name, value, ClusterLevel::V5, |map, is_on| map.minio_defaults = is_on)
             .await;
@@ -64,8 +67,8 @@ pub async fn change_setting(
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
-                       gc-pressure, gc-pressure-grace, history-window, minio-defaults, \
-                       out-after, own-buckets, placement or redundancy.";
+                       gc-pressure, gc-pressure-grace, history-window, inline-limit, \
+                       minio-defaults, out-after, own-buckets, placement or redundancy.";
         return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| DURATION_RANGE_MS.contains(ms));
@@ -102,7 +105,7 @@ pub(super) fn too_many_conflicts() -> S3Error {
 }
 
 /// Applies `change` to the newest cluster map, and returns the committed result.
-async fn commit_map_change(
+pub(super) async fn commit_map_change(
     client: &Client,
     change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
 ) -> Result<ClusterMap, S3Error> {
@@ -146,6 +149,22 @@ async fn set_boolean_setting(
     tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
     // This gateway's next request must already follow the setting.
     client.refresh_map().await;
+    Ok(build_settings_report(client, &map, &read_gc_pressure(client).await?).await)
+}
+
+/// The root group's leader then decides which groups are at the new limit.
+async fn set_inline_limit(client: &Client, value: Option<&str>) -> Result<ClusterSettingsReport, S3Error> {
+    let limit = (value != Some("auto")).then(|| value.unwrap_or_default().parse()).transpose().map_err(|_| {
+        S3Error::with_message(Code::InvalidArgument, "The value of inline-limit must be a number of bytes, or auto.")
+    })?;
+    let level_check = client.level().require(ClusterLevel::V7, "The setting inline-limit");
+    level_check.map_err(|error| S3Error::with_message(Code::InvalidRequest, format!("{error}.")))?;
+    let change = |map: &mut ClusterMap| {
+        map.group_layout.inline_limit_bytes = limit;
+        Ok(())
+    };
+    let map = commit_map_change(client, change).await?;
+    tracing::info!(name = "inline-limit", value, epoch = %map.epoch, "changed a cluster setting");
     Ok(build_settings_report(client, &map, &read_gc_pressure(client).await?).await)
 }
 
@@ -252,6 +271,7 @@ pub async fn build_settings_report(
         history_window_consistent,
         minio_defaults: Some(map.minio_defaults),
         own_buckets: Some(!map.new_buckets_need_policy),
+        inline_limit: Some(map.group_layout.inline_limit_bytes.map_or("auto".to_owned(), |bytes| bytes.to_string())),
         storage_rule: Some(map.storage_rule),
         change: None,
     }

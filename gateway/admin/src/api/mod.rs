@@ -11,6 +11,7 @@ mod faults;
 mod gc;
 mod health;
 mod identities;
+mod pins;
 pub mod quota;
 mod redundancy;
 mod replication;

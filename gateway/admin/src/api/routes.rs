@@ -9,7 +9,7 @@ use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams, QueryPa
 use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
 
 use super::{
-    access, clock, cluster, config, explain, faults, gc, health, identities, quota, redundancy, replication,
+    access, clock, cluster, config, explain, faults, gc, health, identities, pins, quota, redundancy, replication,
     replication_approval, scrub, site, storage_rules, upgrade,
 };
 use crate::trace;
@@ -24,6 +24,8 @@ pub(super) fn admin_routes() -> RouterBuilder {
         .bind(ROUTES.drain, cluster::drain)
         .bind(ROUTES.undrain, cluster::undrain)
         .bind(ROUTES.remove, cluster::remove)
+        .bind(ROUTES.pin_group, pins::pin_group)
+        .bind(ROUTES.unpin_group, pins::unpin_group)
         // Settings
         .bind(ROUTES.config, async |AuthorizedClient(client)| {
             config::fetch_settings_report(&client).await.map(SortedJson)
@@ -105,7 +107,7 @@ async fn set_config(
                 .map(SortedJson);
         }
         "gc-pressure" => "percent",
-        "minio-defaults" | "own-buckets" => "value",
+        "inline-limit" | "minio-defaults" | "own-buckets" => "value",
         name if storage_rules::DEFAULT_RULE_SETTINGS.contains(&name) => "value",
         _ => "ms",
     };

@@ -279,7 +279,7 @@ fn render_groups(status: &HealthReport) -> Markup {
         h2.part { (t("Metadata groups")) }
         p.hint { (t("Each bucket belongs to one group, which is available while a majority of its voters is up. Group 0 holds the users and the list of buckets.")) }
         table {
-            thead { tr { th { (t("Group")) } th { (t("Leader")) } th { (t("Voters")) } th.number.wide { (t("Buckets")) } th.number.wide { (t("Objects")) } } }
+            thead { tr { th { (t("Group")) } th { (t("Leader")) } th { (t("Voters")) } th.number.wide { (t("Buckets")) } th.number.wide { (t("Objects")) } th.number.wide { (t("Size")) } } }
             tbody { @for group in &status.groups {
                 @let voters = &group.voters;
                  @let leader = group.leader.as_ref().and_then(|leader| status.disk(&leader.disk));
@@ -297,6 +297,7 @@ fn render_groups(status: &HealthReport) -> Markup {
                         @for ended in &group.ended { p.hint { (ended.why) } }
                     }
                     @for count in [group.buckets, group.objects] { td.number.wide { (count.map(format_number).unwrap_or_default()) } }
+                    td.number.wide { (group.metadata_bytes.map(format_size).unwrap_or_default()) }
                 }
             } }
         }

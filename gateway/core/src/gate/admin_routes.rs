@@ -25,7 +25,7 @@ fn action_for_route(method: &Method, path: &str) -> Option<&'static str> {
             "admin:ServerInfo"
         }
         ("POST", "nodes" | "disks", [_, "drain" | "undrain"]) => "admin:Decommission",
-        ("POST", "config", [_]) => "admin:ConfigUpdate",
+        ("POST", "config", [_]) | ("POST", "metadata-groups", [_, "pin" | "unpin"]) => "admin:ConfigUpdate",
         ("POST", "clock", ["reset"]) => "admin:ResetClock",
         ("POST", "gc", ["groups" | "disks"]) => "admin:CollectGarbage",
         ("POST", "scrub", ["start"]) | ("POST", "fsck", _) => "admin:Heal",

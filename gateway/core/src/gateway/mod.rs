@@ -12,6 +12,7 @@ use cairn_gateway_data::DataPath;
 use cairn_gateway_protocol::acl::{Acl, Grantee, ObjectOwnership, RequestedAcl, invalid_grantee_id_error};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_storage_api::client::Client;
+use cairn_storage_api::client::load::BucketGroupChooser;
 use cairn_storage_base::types::{DiskId, NodeId, UserId};
 use parking_lot::Mutex;
 
@@ -85,6 +86,7 @@ pub(crate) struct GatewayState {
     bucket_key_check: Mutex<master_keys::BucketKeyCheck>,
     server_errors: ServerErrorMonitor,
     space_cache: SpaceCache,
+    bucket_group_chooser: BucketGroupChooser,
     /// Rate limit for logins with a secret that a person may have chosen.
     login_limiter: RequestRateLimiter,
     revoked_logins: RevokedLogins,
@@ -110,6 +112,7 @@ impl Gateway {
             bucket_key_check: Mutex::default(),
             server_errors: ServerErrorMonitor::default(),
             space_cache: SpaceCache::default(),
+            bucket_group_chooser: BucketGroupChooser::default(),
             login_limiter: RequestRateLimiter::with_interval(LOGIN_INTERVAL, LOGIN_BURST),
             revoked_logins: RevokedLogins::default(),
             fault_rules: std::sync::OnceLock::new(),
@@ -130,6 +133,10 @@ impl Gateway {
     /// The recent findings about the use of the disks' space.
     pub fn space_cache(&self) -> &SpaceCache {
         &self.0.space_cache
+    }
+
+    pub fn bucket_group_chooser(&self) -> &BucketGroupChooser {
+        &self.0.bucket_group_chooser
     }
 
     /// Enables fault injection. Call it before serving.

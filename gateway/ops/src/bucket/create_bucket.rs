@@ -17,7 +17,7 @@ use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
 use cairn_gateway_protocol::xml::CreateBucketConfiguration;
 use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
-use cairn_storage_base::types::{GroupId, UserId};
+use cairn_storage_base::types::{ROOT_GROUP, UserId};
 use http::{HeaderMap, HeaderValue, Response, header};
 
 use super::free_name_if_deleting;
@@ -66,11 +66,18 @@ async fn try_create_bucket(
     region: &str,
     requested: &RequestedBucket,
 ) -> Result<bool, S3Error> {
+    let client = gateway.client(pass);
+    // Clients such as rclone create a bucket before each upload, which must not poll all groups each time.
+    if let Some(entry) = client.read(ROOT_GROUP, queries::Directory { name: request.bucket.clone() }).await? {
+        return resume_or_reject_existing_name(gateway, pass, request, entry, requested).await;
+    }
+    let chosen = gateway.bucket_group_chooser().choose_group(client, &request.bucket).await;
+    let chosen = chosen.ok_or(Code::ServiceUnavailable)?;
     let reserve = commands::ReserveBucket {
         name: request.bucket.clone(),
         owner: request.caller.owner,
         region: region.to_owned(),
-        group: choose_group(gateway, pass, &request.bucket)?,
+        group: chosen.group,
     };
     let entry = match gateway.submit_to_root(pass, reserve).await? {
         Ok(entry) => entry,
@@ -197,16 +204,6 @@ async fn read_initial_settings(
     values
         .retain(|(setting, _)| RequestedBucket::INITIAL_SETTINGS.contains(setting) || *setting == BucketSetting::Fork);
     Ok(epoch.map(|_| values))
-}
-
-/// Chooses the Raft group that will store the bucket's metadata, by hashing the bucket's name.
-fn choose_group(gateway: &Gateway, pass: AuthorizedPass, name: &str) -> Result<GroupId, S3Error> {
-    let groups: Vec<GroupId> = gateway.client(pass).map().metadata_groups().collect();
-    let hash = blake3::hash(name.as_bytes());
-    let number = u64::from_le_bytes(hash.as_bytes()[..8].try_into().unwrap_or_default());
-    let count = u64::try_from(groups.len()).unwrap_or(u64::MAX);
-    let chosen = number.checked_rem(count).and_then(|at| groups.get(usize::try_from(at).ok()?));
-    chosen.copied().ok_or_else(|| Code::ServiceUnavailable.into())
 }
 
 /// The requested settings of a new bucket.
@@ -343,6 +340,7 @@ mod tests {
     use cairn_storage_api::meta::CommandOutcome;
     use cairn_storage_api::meta::Query;
     use cairn_storage_api::meta::QueryResponse;
+    use cairn_storage_base::types::GroupId;
 
     use super::*;
 

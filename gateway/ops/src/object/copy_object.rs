@@ -31,8 +31,8 @@ use cairn_gateway_sse::{self as sse, DecryptedObject, ObjectEncryption};
 use cairn_storage_api::meta::command::{CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, WriteCondition};
 use cairn_storage_api::meta::query::ByteSelection;
 use cairn_storage_api::meta::record::{
-    AnnotationSet, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, ObjectAttributes, VersionLabel,
-    VersionRecord,
+    AnnotationSet, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, ObjectAttributes, StoredBody,
+    VersionLabel, VersionRecord,
 };
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{ManifestId, StorageRule, UserId, now_ms};
@@ -104,7 +104,11 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
                  object's metadata, storage class, website redirect location or encryption attributes.",
             ));
         }
+        // A copy by reference duplicates an inline body.
+        let exceeds_inline_limit = matches!(object.record.body, StoredBody::Inline(_))
+            && !access.gateway().data_path().is_short_enough_to_inline(source_entry.group, object.record.size);
         let shares_manifest = copy.can_reuse_data_key(&source_entry, &object, encryption)
+            && !exceeds_inline_limit
             && !source.is_history_view()
             && AnnotationSet::from_attributes(&object.record.attributes).is_none()
             && source_entry.group == access.directory_entry().group

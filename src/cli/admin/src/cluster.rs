@@ -1,6 +1,7 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
 use anyhow::{Context, Result, bail, ensure};
+use bytesize::ByteSize;
 use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, json::print_json_or_text, terminal::print_or_exit};
@@ -237,7 +238,14 @@ async fn set_config_with_unboxed(
     let call = routes::set_config(name);
     let call = if name == "gc-pressure" {
         call.with_query("percent", value.strip_suffix('%').unwrap_or(value))
-    } else if STORAGE_RULE_SETTINGS.contains(&name) || matches!(name, "minio-defaults" | "own-buckets") {
+    } else if name == "inline-limit" && value != "auto" {
+        let size = value.parse::<ByteSize>().ok();
+        call.with_query(
+            "value",
+            size.with_context(|| format!("{value:?} is not a size, such as 64GiB, or auto"))?.as_u64(),
+        )
+    } else if STORAGE_RULE_SETTINGS.contains(&name) || matches!(name, "inline-limit" | "minio-defaults" | "own-buckets")
+    {
         call.with_query("value", value)
     } else {
         let time =
@@ -269,6 +277,10 @@ fn render_config(config: &ClusterSettingsReport) -> String {
         ("dedup", rule_setting(|rule| rule.dedup.to_string())),
         ("average-chunk", rule_setting(|rule| rule.average_chunk.to_string())),
         ("compression", rule_setting(|rule| rule.compression.to_string())),
+        (
+            "inline-limit",
+            config.inline_limit.clone().map(|limit| limit.parse().map_or(limit, |bytes| ByteSize(bytes).to_string())),
+        ),
         ("minio-defaults", config.minio_defaults.map(on_or_off)),
         ("own-buckets", config.own_buckets.map(on_or_off)),
     ];

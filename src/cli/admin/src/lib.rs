@@ -11,6 +11,7 @@ pub mod gc;
 pub mod grants;
 pub mod history;
 pub mod identities;
+pub mod metadata_groups;
 pub mod redundancy;
 pub mod replication;
 mod report;

@@ -121,17 +121,35 @@ pub(crate) fn render_disks(status: &HealthReport) -> String {
 }
 
 fn render_groups(status: &HealthReport) -> String {
-    let mut out = "GROUP  LEADER ON DISK                     VOTERS  OBJECTS     STORED      TO REPAIR\n".to_owned();
+    let mut out =
+        "GROUP  LEADER ON DISK                     VOTERS  OBJECTS     STORED      TO REPAIR  METADATA    REQUESTS/S\n"
+            .to_owned();
     for group in &status.groups {
-        out += &format!(
-            "{:<7}{:<35}{:<8}{:<12}{:<12}{}\n",
+        let rate =
+            group.writes_per_second.zip(group.reads_per_second).map(|(writes, reads)| writes.saturating_add(reads));
+        let line = format!(
+            "{:<7}{:<35}{:<8}{:<12}{:<12}{:<11}{:<12}{}",
             group.group,
             group.leader.as_ref().map_or("none", |leader| &leader.disk),
             format!("{}{}", group.voters.len(), if group.changing { "*" } else { "" }),
             display_or_unknown(group.objects),
             display_or_unknown(group.object_bytes.map(ByteSize)),
             display_or_unknown(group.queued_repairs),
+            group.metadata_bytes.map_or(String::new(), |bytes| ByteSize(bytes).to_string()),
+            rate.map_or(String::new(), |rate| rate.to_string()),
         );
+        out = out + line.trim_end() + "\n";
+    }
+    let at_limit: Vec<String> =
+        status.groups.iter().filter(|group| group.at_inline_limit).map(|group| group.group.to_string()).collect();
+    if !at_limit.is_empty() {
+        out += &format!(
+            "Groups at their inline limit, where new objects over 1 KiB become chunks: {}\n",
+            at_limit.join(", ")
+        );
+    }
+    for group in status.groups.iter().filter(|group| !group.pinned_disks.is_empty()) {
+        out += &format!("Group {} is pinned to disks {}\n", group.group, group.pinned_disks.join(", "));
     }
     out
 }

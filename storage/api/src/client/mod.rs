@@ -5,6 +5,7 @@ pub mod backup;
 pub mod blocks;
 pub mod cache;
 mod clock;
+pub mod load;
 mod prefetch;
 mod ranges;
 pub mod restore;

@@ -7,6 +7,7 @@ pub mod diagnosis;
 mod error;
 pub mod failure;
 pub mod fill_order;
+pub mod growth;
 pub mod heartbeat_plan;
 mod older_peers;
 pub mod report;

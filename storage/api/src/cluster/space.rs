@@ -159,7 +159,19 @@ impl SpaceByDisk {
         self.disk_space(disk).is_some_and(DiskSpace::is_nearly_full)
     }
 
-    /// Whether `to` has space for a voter that is on `from` now. Raft groups do not report their size, so this requires
+    /// Returns the bytes that moves may still use where the disk keeps its metadata.
+    pub fn spare_metadata_bytes(&self, disk: DiskId) -> Option<u64> {
+        let space = self.metadata_space(disk).or(self.disk_space(disk))?;
+        Some(u64::try_from(space.spare_for_moves()).unwrap_or(0))
+    }
+
+    /// Whether `to` has space for a voter of a group of `bytes`. It needs twice that, because its snapshot is stored
+    /// before it is installed. `None` if the disk does not report its space.
+    pub fn has_space_for_large_group(&self, bytes: u64, to: DiskId) -> Option<bool> {
+        Some(self.spare_metadata_bytes(to)? / 2 >= bytes)
+    }
+
+    /// Whether `to` has space for a voter that is on `from` now. The map lacks the size of a small group, so this requires
     /// space for all the metadata of `from`. `None` if either disk does not report its space.
     pub fn has_space_for_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
         let from = self.disk_space(from)?;

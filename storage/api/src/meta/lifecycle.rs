@@ -151,16 +151,27 @@ impl LifecycleRule {
     }
 }
 
+impl LifecycleRule {
+    /// Whether the rule can expire or transition an object version.
+    pub fn acts_on_versions(&self) -> bool {
+        self.enabled && (self.expiration.is_some() || self.noncurrent.is_some() || !self.transitions.is_empty())
+    }
+}
+
 /// Returns the longest key prefix shared by all rules that act on versions; `None` if no rule does.
 pub fn common_rule_prefix(rules: &[LifecycleRule]) -> Option<&str> {
-    let has_version_action =
-        |rule: &&LifecycleRule| rule.expiration.is_some() || rule.noncurrent.is_some() || !rule.transitions.is_empty();
-    rules.iter().filter(|rule| rule.enabled).filter(has_version_action).map(|rule| rule.prefix.as_str()).reduce(
-        |one, other| {
-            let shared_len = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
-            &one[..one.floor_char_boundary(shared_len)]
-        },
-    )
+    rules.iter().filter(|rule| rule.acts_on_versions()).map(|rule| rule.prefix.as_str()).reduce(|one, other| {
+        let shared_len = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
+        &one[..one.floor_char_boundary(shared_len)]
+    })
+}
+
+/// Returns the prefixes of the rules that pass `filter`, in key order, and without those that another one covers.
+pub fn disjoint_rule_prefixes(rules: &[LifecycleRule], filter: fn(&LifecycleRule) -> bool) -> Vec<&str> {
+    let mut prefixes: Vec<&str> = rules.iter().filter(|rule| filter(rule)).map(|rule| rule.prefix.as_str()).collect();
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
+    prefixes
 }
 
 /// The progress of a lifecycle scan of a large bucket, so that the Raft group's next leader can resume it.

@@ -10,6 +10,7 @@ pub mod history;
 mod label;
 pub mod lifecycle;
 pub mod lineage;
+pub mod load;
 pub mod notification;
 pub mod pending;
 pub mod queries;

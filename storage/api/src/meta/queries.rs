@@ -10,6 +10,7 @@ use super::backup::{self, BackupStatus, ExportRequest, ExportResponse};
 use super::changes::{self, PastState, VersionSummary};
 use super::history::{self, HistoryPoint, HistoryQuery, HistoryResponse, SavedState, VersionDifference};
 use super::lineage::Lineage;
+use super::load::GroupLoad;
 use super::query::{
     self, ByteSelection, DeleteMarker, GroupStatistics, ListEntry, ListFrom, LocatedObject, ObjectPart, UploadEntry,
     UploadState, VersionEntry,
@@ -72,6 +73,7 @@ requests! { Query, QueryResponse, Query, identity, Some;
     Level {} -> types::ClusterLevel { QueryResponse::Level(level) => level }
     Clock {} -> (UnixMillis, u64) { QueryResponse::Clock { time_ms, grace_ms } => (time_ms, grace_ms) }
     Statistics {} -> GroupStatistics { QueryResponse::Statistics(statistics) => statistics }
+    Load {} -> GroupLoad { QueryResponse::Load(load) => load }
     SpaceUsage {} -> usage::SpaceUsage { QueryResponse::SpaceUsage(usage) => *usage }
     Backup {} -> BackupStatus { QueryResponse::Backup(status) => *status }
     BackupDestinations {} -> Vec<backup::BackupDestinationRecord> { QueryResponse::BackupDestinations(all) => all }

@@ -282,6 +282,8 @@ pub enum Query {
     AwaitedChunks {
         hashes: Vec<[u8; 32]>,
     },
+    /// The group's size and request rate, served by the Raft layer. Any group; needs cluster level 7.
+    Load,
 }
 
 /// The fields of `Query::Object`.
@@ -466,6 +468,7 @@ pub enum QueryResponse {
     UnfinishedRestore(Option<super::backup::UnfinishedRestore>),
     PendingWrites(u64),
     AwaitedChunks(Option<Vec<[u8; 32]>>),
+    Load(super::load::GroupLoad),
 }
 
 /// A version that marks its key as deleted.

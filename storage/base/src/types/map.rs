@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterGeneration, ClusterId, ClusterLevel, DataLayout, DiskId, Epoch, GenerationRelation, GroupId, NodeId,
-    ReplicaId, StorageRule,
+    ClusterGeneration, ClusterId, ClusterLevel, DataLayout, DiskId, Epoch, GenerationRelation, GroupId, GroupLayout,
+    NodeId, ReplicaId, StorageRule,
 };
 
 /// Everything that placement and routing need to know about the cluster. Its epoch only grows. This is the current
@@ -26,6 +26,7 @@ pub struct ClusterMap {
     pub minio_defaults: bool,
     /// Whether every user but root needs a policy to create a bucket: the setting `own-buckets` is off.
     pub new_buckets_need_policy: bool,
+    pub group_layout: GroupLayout,
 }
 
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
@@ -164,7 +165,7 @@ impl GroupEntry {
 impl ClusterMap {
     /// The lowest cluster level at which this map may be stored or sent.
     pub fn required_level(&self) -> ClusterLevel {
-        if self.new_buckets_need_policy {
+        if self.new_buckets_need_policy || self.group_layout != GroupLayout::default() {
             return ClusterLevel::V7;
         }
         if self.minio_defaults {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     ClusterGeneration, ClusterId, ClusterLevel, ClusterMap, ClusterSettings, DataLayout, DiskEntry, DiskId, Epoch,
-    GroupEntry, NodeEntry, StorageRule,
+    GroupEntry, GroupLayout, NodeEntry, StorageRule,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +54,7 @@ enum EncodedMapTail<'a> {
         shares: Cow<'a, [(DiskId, u16)]>,
         minio_defaults: bool,
         new_buckets_need_policy: bool,
+        group_layout: Cow<'a, GroupLayout>,
     },
 }
 
@@ -71,6 +72,7 @@ impl Serialize for ClusterMap {
             storage_rule,
             minio_defaults,
             new_buckets_need_policy,
+            group_layout,
         } = self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
         let tail = if self.required_level() >= ClusterLevel::V7 {
@@ -82,6 +84,7 @@ impl Serialize for ClusterMap {
                 shares: Cow::from(&layout.shares),
                 minio_defaults: *minio_defaults,
                 new_buckets_need_policy: *new_buckets_need_policy,
+                group_layout: Cow::Borrowed(group_layout),
             }
         } else if self.required_level() >= ClusterLevel::V5 {
             let extra_copies = layout.extra_copies;
@@ -118,6 +121,10 @@ impl<'de> Deserialize<'de> for ClusterMap {
             EncodedMapTail::Level5 { minio_defaults: true, .. } | EncodedMapTail::Level7 { minio_defaults: true, .. }
         );
         let new_buckets_need_policy = matches!(map.tail, EncodedMapTail::Level7 { new_buckets_need_policy: true, .. });
+        let group_layout = match &map.tail {
+            EncodedMapTail::Level7 { group_layout, .. } => GroupLayout::clone(group_layout),
+            _ => GroupLayout::default(),
+        };
         let (out_after_ms, layout, storage_rule) = match map.tail {
             EncodedMapTail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
             EncodedMapTail::OutAfter(out_after_ms) => {
@@ -147,6 +154,7 @@ impl<'de> Deserialize<'de> for ClusterMap {
             storage_rule,
             minio_defaults,
             new_buckets_need_policy,
+            group_layout,
         })
     }
 }
@@ -195,6 +203,22 @@ mod tests {
         for minio_defaults in [false, true] {
             let layout = DataLayout { extra_copies: 1, ..DataLayout::default() };
             let map = ClusterMap { new_buckets_need_policy: true, minio_defaults, layout, ..ClusterMap::default() };
+            assert_eq!(map.required_level(), ClusterLevel::V7);
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
+        }
+    }
+
+    #[test]
+    fn each_part_of_the_group_layout_is_encoded_and_needs_level_7() {
+        let group = crate::types::GroupId(1);
+        let default = GroupLayout::default;
+        for group_layout in [
+            GroupLayout { inline_limit_bytes: Some(0), ..default() },
+            GroupLayout { at_inline_limit: vec![group], ..default() },
+            GroupLayout { large_groups: vec![(group, 5)], ..default() },
+            GroupLayout { pinned_disks: vec![(group, vec![DiskId([1; 16])])], ..default() },
+        ] {
+            let map = ClusterMap { group_layout, ..ClusterMap::default() };
             assert_eq!(map.required_level(), ClusterLevel::V7);
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
         }

@@ -3,6 +3,7 @@
 mod data_layout;
 mod generation;
 mod grace;
+mod group_layout;
 mod id;
 mod incarnation;
 mod level;
@@ -15,6 +16,7 @@ mod table;
 pub use data_layout::{DataLayout, ShardTable};
 pub use generation::{ClusterGeneration, GenerationRelation, GenerationStamp, RecoveryEvent};
 pub use grace::{GcGrace, PressureChange, SpacePressure};
+pub use group_layout::{GroupLayout, MAX_INLINE_LEN_AT_LIMIT};
 pub use id::{
     BucketId, ChunkId, ClusterId, DiskId, Epoch, GroupId, ManifestId, NodeId, OperationId, ReplicaId, UploadId, UserId,
     VersionId,

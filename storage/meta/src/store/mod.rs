@@ -5,6 +5,7 @@
 mod cold_test;
 mod prefetch;
 pub(crate) mod salvage;
+mod size;
 
 use std::borrow::Borrow;
 use std::sync::Arc;

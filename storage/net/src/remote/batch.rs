@@ -2,7 +2,7 @@
 //! once it is sent, and each query has its own result, so no result is older than its query.
 //!
 //! An internal request costs more than an object lookup, so batching pays, although a batch returns only when its
-//! slowest query finishes.
+//! slowest query finishes. Small commands are batched in the same way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,12 @@ pub(super) struct QueryBatcher<Q, A> {
 impl<Q: Send + 'static, A: Send + 'static> QueryBatcher<Q, A> {
     /// Creates a batcher for batches of at most `max_len` queries, which must not be 0.
     pub(super) fn new(max_len: usize) -> Self {
-        Self { max_len, slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), open_batch: Mutex::new(None) }
+        Self::with_slots(max_len, MAX_IN_FLIGHT)
+    }
+
+    /// Like [`Self::new`], with `slots` in place of [`MAX_IN_FLIGHT`].
+    pub(super) fn with_slots(max_len: usize, slots: usize) -> Self {
+        Self { max_len, slots: Arc::new(Semaphore::new(slots)), open_batch: Mutex::new(None) }
     }
 
     /// Submits a query and returns its result. A batch is sent with the `send` of its first query, which must return

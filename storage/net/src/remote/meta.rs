@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use cairn_storage_api::client::{CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
 use cairn_storage_api::meta::{CommandEnvelope, Query, QueryResponse};
-use cairn_storage_base::types::{DiskId, GroupId};
+use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
@@ -32,6 +33,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 const FAILED_LEADER_BACKOFF: Duration = Duration::from_secs(10);
 
+/// The requests with commands that may be in flight to a leader before further commands are batched. Commands wait for
+/// an fsync, so with as few as lookups have, even a handful of clients would wait for a batch.
+const COMMAND_SLOTS: usize = 8;
+
+/// Batches encoded envelopes.
+type CommandBatcher = QueryBatcher<Bytes, CommandResult>;
 type LookupBatcher = QueryBatcher<ObjectQuery, message::ObjectLookupResult>;
 
 /// The leader of each Raft group, according to the group's last response.
@@ -42,6 +49,8 @@ pub(super) struct LeaderCache {
     failed_at: HashMap<DiskId, Instant>,
     /// Each Raft group's batcher for object lookups.
     batchers: HashMap<GroupId, LeaderBatcher>,
+    /// Each Raft group's batcher for commands, with the disk that it sends to.
+    command_batchers: HashMap<GroupId, (DiskId, Arc<CommandBatcher>)>,
 }
 
 /// A batcher for object lookups, with the disk that it sends to.
@@ -58,6 +67,15 @@ impl LeaderCache {
             *entry = new();
         }
         entry.batcher.clone()
+    }
+
+    fn command_batcher(&mut self, group: GroupId, disk: DiskId) -> Arc<CommandBatcher> {
+        let new = || (disk, Arc::new(CommandBatcher::with_slots(message::MAX_BATCHED_COMMANDS, COMMAND_SLOTS)));
+        let entry = self.command_batchers.entry(group).or_insert_with(new);
+        if entry.0 != disk {
+            *entry = new();
+        }
+        entry.1.clone()
     }
 }
 
@@ -186,6 +204,64 @@ impl RpcClient {
         Ok(responses)
     }
 
+    /// Sends an encoded command to the Raft group's leader in a batch, and on failure to each node in turn.
+    async fn submit_batched(self: &Arc<Self>, group: GroupId, encoded: Bytes) -> CommandResult {
+        let started = Instant::now();
+        let leader = self.cached_leader(group);
+        if let Some((disk, address)) = leader.clone()
+            && let Some(result) = self.submit_in_batch(disk, address, group, encoded.clone()).await
+        {
+            return result;
+        }
+        Box::pin(self.retry_across_nodes(group, &path::command(group), encoded.into(), started, leader)).await
+    }
+
+    /// Like [`Self::look_up_at_leader`], for a command. Needs cluster level 7. `None` also if the command is too large
+    /// for a batch; otherwise it may then have taken effect.
+    pub async fn submit_at_leader(
+        self: &Arc<Self>,
+        disk: DiskId,
+        group: GroupId,
+        envelope: &CommandEnvelope,
+    ) -> Option<CommandResult> {
+        let encoded =
+            wire::encode(envelope).ok().filter(|encoded| encoded.len() <= message::MAX_BATCHED_COMMAND_LEN)?;
+        self.submit_in_batch(disk, self.claim_leader_attempt_address(disk)?, group, encoded.into()).await
+    }
+
+    async fn submit_in_batch(
+        self: &Arc<Self>,
+        disk: DiskId,
+        address: String,
+        group: GroupId,
+        encoded: Bytes,
+    ) -> Option<CommandResult> {
+        let batcher = self.leaders.lock().command_batcher(group, disk);
+        let remote = self.clone();
+        let send = move |commands: Vec<Bytes>| {
+            Box::pin(async move {
+                let results = remote.send_command_batch(&address, group, &commands).await;
+                results.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); commands.len()])
+            })
+        };
+        let attempt = tokio::time::timeout(LEADER_TIMEOUT, batcher.submit(encoded, send)).await;
+        self.record_and_keep_final_result(disk, attempt.ok().flatten())
+    }
+
+    async fn send_command_batch(
+        &self,
+        address: &str,
+        group: GroupId,
+        commands: &[Bytes],
+    ) -> Result<Vec<CommandResult>, RpcError> {
+        let results: Vec<CommandResult> =
+            self.post_to_node(address, group, &path::commands(group), &wire::encode(&commands)?).await?;
+        if results.len() != commands.len() {
+            return Err(RpcError::Refused("the number of results differs from the number of commands".to_owned()));
+        }
+        Ok(results)
+    }
+
     /// Returns a leader's result if it is final: a success, `Busy` or `Full`. Otherwise marks the leader as failed and
     /// returns `None`, so that other nodes are tried.
     fn record_and_keep_final_result<A>(
@@ -259,6 +335,12 @@ impl MetaService for RemoteCluster {
     fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
         async move {
             let request_body = wire::encode(&envelope).map_err(|error| ServiceError::Refused(error.to_string()))?;
+            if envelope.command.is_small_object_write()
+                && request_body.len() <= message::MAX_BATCHED_COMMAND_LEN
+                && self.0.active_level() >= ClusterLevel::V7
+            {
+                return self.0.submit_batched(group, request_body.into()).await;
+            }
             self.0.send_to_leader_or_any_node(group, &path::command(group), request_body).await
         }
         .boxed()

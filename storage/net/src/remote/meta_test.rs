@@ -1,6 +1,8 @@
 use axum::Router;
-use axum::routing::get;
+use axum::routing::{get, post};
 use cairn_storage_api::cluster::ClusterSecret;
+use cairn_storage_api::meta::CommandOutcome;
+use futures::future::join_all;
 use http::StatusCode;
 use tokio::net::TcpListener;
 
@@ -105,4 +107,33 @@ async fn a_lookup_fails_over_unless_the_leader_returns_one_final_result_for_it()
         remote.leaders.lock().leader_disks.insert(group, LEADER);
         assert_eq!(format!("{:?}", remote.look_up_object(group, query).await), expected);
     }
+}
+
+#[tokio::test]
+async fn concurrent_commands_share_requests_and_each_gets_its_own_result() {
+    const COMMANDS: u8 = 200;
+    let requests = Arc::new(parking_lot::Mutex::new(0));
+    let echo = {
+        let requests = requests.clone();
+        async move |body: Bytes| {
+            *requests.lock() += 1;
+            let commands: Vec<Bytes> = wire::decode(&body).unwrap();
+            let result = |command: &Bytes| Ok(Ok(CommandOutcome::Progress { taken: command[0].into(), more: false }));
+            wire::encode(&commands.iter().map(result).collect::<Vec<CommandResult>>()).unwrap()
+        }
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let leader = listener.local_addr().unwrap().to_string();
+    let router = Router::new().route(path::CHALLENGE, get([0u8; 16])).route(&path::commands(GROUP), post(echo));
+    tokio::spawn(axum::serve(listener, router).into_future());
+    let remote = Arc::new(client_for(&[]));
+    remote.set_disk_locations([(LEADER, leader)].into(), &[]);
+    remote.leaders.lock().leader_disks.insert(GROUP, LEADER);
+
+    let results = join_all((0..COMMANDS).map(|number| remote.submit_batched(GROUP, vec![number].into()))).await;
+    for (number, result) in (0..).zip(results) {
+        assert_eq!(result.unwrap(), Ok(CommandOutcome::Progress { taken: number, more: false }));
+    }
+    let batched = usize::from(COMMANDS) - COMMAND_SLOTS;
+    assert_eq!(*requests.lock(), COMMAND_SLOTS + batched.div_ceil(message::MAX_BATCHED_COMMANDS));
 }

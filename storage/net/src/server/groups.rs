@@ -14,7 +14,7 @@ use futures::future::join_all;
 use http::StatusCode;
 
 use super::reply::{RpcRejection, decode_request, encode_response};
-use crate::wire::message::{LEADER_HEADER, MAX_LOOKUPS, MAX_LOOKUPS_LEN};
+use crate::wire::message::{LEADER_HEADER, MAX_BATCHED_COMMANDS, MAX_LOOKUPS, MAX_LOOKUPS_LEN};
 use crate::wire::{FullHeartbeat, RoutingView};
 
 type StateExtractor = State<Arc<super::RpcServerState>>;
@@ -25,6 +25,26 @@ pub(super) async fn run_command(State(state): StateExtractor, Path(group): Path<
     let meta = state.backend.meta();
     let group = GroupId(group);
     Ok(with_leader_hint(encode_response(&meta.command(group, envelope).await?)?, meta.leader(group)))
+}
+
+/// Runs a batch of independent commands, which count against the limit as a batch of lookups does.
+pub(super) async fn run_commands(State(state): StateExtractor, Path(group): Path<u32>, body: Bytes) -> RpcResult {
+    let encoded: Vec<Bytes> = decode_request(&body)?;
+    drop(body);
+    let count = encoded.len();
+    if !(1..=MAX_BATCHED_COMMANDS).contains(&count) {
+        let limit = MAX_BATCHED_COMMANDS;
+        return Err(RpcRejection::malformed(format!("the batch has {count} commands; 1 to {limit} are allowed")));
+    }
+    let envelopes: Vec<CommandEnvelope> =
+        encoded.into_iter().map(|it| decode_request(&it)).collect::<Result<_, _>>()?;
+    let meta = state.backend.meta();
+    let group = GroupId(group);
+    let extra_slots = state.group_lane.try_acquire_extra(count - 1);
+    let admitted = envelopes.into_iter().take(1 + extra_slots.len());
+    let mut results = join_all(admitted.map(|envelope| meta.command(group, envelope))).await;
+    results.resize(count, Err(ServiceError::Busy));
+    Ok(with_leader_hint(encode_response(&results)?, meta.leader(group)))
 }
 
 pub(super) async fn run_query(State(state): StateExtractor, Path(group): Path<u32>, body: Bytes) -> RpcResult {

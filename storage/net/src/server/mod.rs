@@ -198,6 +198,7 @@ pub fn rpc_router(backend: Arc<dyn RpcBackend>, secret: &ClusterSecret) -> Route
         .route(path::OWN_OVERVIEW, get(groups::get_own_overview))
         .route(path::OWN_REPORTS, get(groups::get_own_reports))
         .route("/v1/groups/{group}/command", post(groups::run_command))
+        .route("/v1/groups/{group}/commands", post(groups::run_commands))
         .route("/v1/groups/{group}/query", post(groups::run_query))
         .route("/v1/groups/{group}/lookups", post(groups::run_lookups))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::admit_group_request));

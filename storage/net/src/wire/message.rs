@@ -33,6 +33,12 @@ pub const MAX_LOOKUP_KEY_LEN: usize = 1024;
 /// Maximum size of an encoded batch of object lookups, in bytes.
 pub const MAX_LOOKUPS_LEN: usize = MAX_LOOKUPS * (MAX_LOOKUP_KEY_LEN + 128);
 
+/// Maximum number of commands in one batch, and the maximum size of each in bytes, which admits any inline body.
+pub const MAX_BATCHED_COMMANDS: usize = 32;
+pub const MAX_BATCHED_COMMAND_LEN: usize = 24 << 10;
+const _: () =
+    assert!(MAX_BATCHED_COMMANDS * (MAX_BATCHED_COMMAND_LEN + 8) < cairn_storage_base::types::MAX_COMMAND_LEN);
+
 /// The result of one query in a batch of object lookups.
 pub type ObjectLookupResult = Result<cairn_storage_api::meta::QueryResponse, ServiceError>;
 

@@ -125,6 +125,12 @@ pub fn command(group: GroupId) -> String {
     format!("/v1/groups/{group}/command")
 }
 
+/// POST: takes up to [`super::message::MAX_BATCHED_COMMANDS`] encoded envelopes, and returns the result or error of each.
+/// Needs cluster level 7.
+pub fn commands(group: GroupId) -> String {
+    format!("/v1/groups/{group}/commands")
+}
+
 /// POST: takes a query for a Raft group, and returns its result.
 pub fn query(group: GroupId) -> String {
     format!("/v1/groups/{group}/query")

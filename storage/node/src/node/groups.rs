@@ -1,12 +1,12 @@
-//! Routes this node's own commands and queries to the metadata groups through its replicas. Object lookups for a remote
-//! leader are batched and bypass the Raft transport, like those of a separate gateway.
+//! Routes this node's own commands and queries to the metadata groups through its replicas. Object lookups and small
+//! writes for a remote leader are batched and bypass the Raft transport, like those of a separate gateway.
 
 use std::sync::Arc;
 
 use cairn_storage_api::client::{ClusterDisks, CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
 use cairn_storage_api::meta::{CommandEnvelope, Query, QueryResponse};
-use cairn_storage_base::types::{DiskId, GroupId};
+use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId};
 use cairn_storage_net::wire::message::MAX_LOOKUP_KEY_LEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -32,10 +32,25 @@ impl OwnMetaService {
             Some(response) => response,
         }
     }
+
+    /// Like [`Self::look_up_object`], for a command. Its operation id makes the second attempt safe.
+    async fn submit_at_leader(&self, leader: DiskId, group: GroupId, envelope: CommandEnvelope) -> CommandResult {
+        match self.0.rpc.submit_at_leader(leader, group, &envelope).await {
+            None | Some(Err(ServiceError::Busy)) => self.0.replicas.command(group, envelope).await,
+            Some(result) => result,
+        }
+    }
 }
 
 impl MetaService for OwnMetaService {
     fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        // A cluster that was formed by mistake has no other node, and so no remote leader.
+        if envelope.command.is_small_object_write()
+            && let Some(leader) = self.leader(group).filter(|leader| !self.0.is_local(*leader))
+            && self.0.level() >= ClusterLevel::V7
+        {
+            return self.submit_at_leader(leader, group, envelope).boxed();
+        }
         formation::submit_unless_wrong_cluster(&self.0, group, envelope)
     }
 

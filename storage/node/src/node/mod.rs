@@ -8,6 +8,7 @@ mod disk;
 mod form;
 mod formation;
 mod gauges;
+mod group_growth;
 mod groups;
 mod heartbeat;
 mod identity_file;

@@ -370,6 +370,7 @@ async fn without_the_secret_only_the_health_check_is_served() {
         ("GET", "/v1/map".to_owned()),
         ("POST", "/v1/raft".to_owned()),
         ("POST", "/v1/groups/0/query".to_owned()),
+        ("POST", "/v1/groups/0/commands".to_owned()),
         ("POST", "/v1/groups/0/lookups".to_owned()),
         ("POST", "/v1/groups/0/command".to_owned()),
         ("GET", format!("/v1/disks/{disk}/chunks/{chunk}?start=0&end=1")),

@@ -40,7 +40,8 @@ pub async fn run(context: Arc<NodeContext>) {
     let disks_to_poll = watch::Sender::default();
     let reports = watch::Sender::default();
     let polling = run_range_polling(&context, disks_to_poll.subscribe(), &reports);
-    tokio::join!(polling, run_map_updates(&context, &disks_to_poll, reports.subscribe()));
+    let growth = super::group_growth::run_group_growth_tracking(&context);
+    tokio::join!(polling, growth, run_map_updates(&context, &disks_to_poll, reports.subscribe()));
 }
 
 async fn run_map_updates(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use cairn_storage_api::meta::load::GroupSize;
 use cairn_storage_api::meta::{Command, CommandBatch, Query, QueryResponse, StoreError};
 use cairn_storage_base::runtime;
 use cairn_storage_base::scrape::GaugeCollector;
@@ -96,6 +97,10 @@ impl StateMachineStore for GroupStoreAdapter {
             tracing::error!(object = self.state.object_url(*bucket, key), %error, "failed to read an object's metadata");
         }
         Ok(result?)
+    }
+
+    fn estimate_size(&self) -> GroupSize {
+        self.state.estimate_size()
     }
 
     fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, StoreError> {

@@ -35,6 +35,7 @@ use std::{fs, io};
 
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::disk_share::DiskScheduler;
+use cairn_storage_base::runtime::BlockingThreadLimit;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, descriptors, durable};
 use cairn_storage_base::{memory, runtime};
@@ -111,6 +112,8 @@ pub struct DiskDb {
     watermark_lock: Mutex<()>,
     /// Limits the number of concurrent queries that read the disk.
     readers: Arc<Semaphore>,
+    /// The threads that load the rows of committed entries before they are applied.
+    pub(crate) preload_threads: BlockingThreadLimit,
     /// The names of the column families.
     pub(crate) family_names: Vec<&'static str>,
     /// The bytes to keep free on the disk; see [`DiskDbOptions::reserve`].
@@ -197,6 +200,7 @@ impl DiskDb {
             saved_watermark,
             watermark_lock,
             readers,
+            preload_threads: BlockingThreadLimit::new(memory::scale_to_budget(crate::preload::THREADS_PER_DISK, 4)),
             family_names: names,
             reserve_bytes: reserve,
             compacting,

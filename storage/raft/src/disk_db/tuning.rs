@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use cairn_storage_base::{descriptors, memory};
+use cairn_storage_base::{descriptors, memory, runtime};
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, WriteBufferManager};
 
 use super::{LOG_FAMILY, STATE_FAMILY};
@@ -57,7 +57,9 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     // Write table and blob files to the disk as they grow, not in one burst that the log's fsyncs would queue behind.
     // This only starts writeback: each file is still fsynced at its end.
     options.set_bytes_per_sync(1 << 20);
+    // Concurrent compactions would each need their own free space, so one is divided between threads instead.
     options.set_max_background_jobs(2);
+    options.set_max_subcompactions(threads_per_compaction(runtime::cpu_count()));
     let (open_files, shard_bits) = descriptors::installed_limits().table_cache_options();
     options.set_max_open_files(open_files);
     options.set_table_cache_num_shard_bits(shard_bits);
@@ -65,6 +67,11 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     options.set_max_log_file_size(4 << 20);
     options.set_stats_dump_period_sec(0);
     options
+}
+
+/// Leaves three quarters of the CPUs to requests.
+fn threads_per_compaction(cpus: usize) -> u32 {
+    (cpus / 4).clamp(1, 8) as u32
 }
 
 fn family_options(cache: &Cache, write_buffer: usize) -> Options {
@@ -164,6 +171,11 @@ mod tests {
             }
             property("rocksdb.num-files-at-level0")
         })
+    }
+
+    #[test]
+    fn a_larger_machine_compacts_on_more_threads() {
+        assert_eq!([1, 2, 8, 16, 256].map(threads_per_compaction), [1, 1, 2, 4, 8]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod append_size;
 mod export;
 mod heartbeat;
 mod lag;
+mod load;
 mod membership;
 pub(crate) mod message;
 pub(crate) mod network;

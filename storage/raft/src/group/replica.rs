@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::export::BackupExports;
 use super::heartbeat::HeartbeatState;
+use super::load::LoadMeter;
 use super::read::ReadIndexRounds;
 use super::snapshot::receive::SnapshotReceiver;
 use super::space::{DiskSpaceLevels, PeerRecoveryFloors, ShortageTracker, StateSizeCache};
@@ -55,6 +56,7 @@ pub(crate) struct Replica {
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(super) shortage: ShortageTracker,
     pub(super) state_size: StateSizeCache,
+    pub(super) load: LoadMeter,
     /// Held while this leader checks whether its starved members should resign.
     pub(super) starved_check_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) peer_floors: PeerRecoveryFloors,

@@ -328,6 +328,7 @@ impl LocalReplicas {
             snapshot_receiver: SnapshotReceiver::default(),
             shortage: Default::default(),
             state_size: Default::default(),
+            load: Default::default(),
             starved_check_lock: Arc::default(),
             peer_floors: Default::default(),
             exports: Arc::default(),

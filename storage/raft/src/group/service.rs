@@ -465,6 +465,7 @@ async fn query_local_leader(
     replicas: &[Arc<Replica>],
     query: Query,
 ) -> Result<QueryResponse, GroupRequestError> {
+    leader.load.count_query(&query);
     if let Query::UserEpoch { known } = query {
         return Box::pin(long_poll_user_epoch(leader, known)).await;
     }
@@ -475,6 +476,9 @@ async fn query_local_leader(
         return Box::pin(export::serve_export_step(leader, replicas, *request)).await.map(QueryResponse::Export);
     }
     leader.wait_until_applied(confirm_read_index(leader, replicas).await?).await?;
+    if matches!(query, Query::Load) {
+        return Box::pin(leader.serve_load_query()).await;
+    }
     leader.query(query).await
 }
 

@@ -48,6 +48,7 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
                 registry.spawn_starved_member_resignations(&replica);
                 replica.snapshot_receiver.remove_abandoned();
                 replica.log.age_cache();
+                replica.sample_request_rates(interval);
                 log_leader_change(&replica, &mut leaders);
             }
         }

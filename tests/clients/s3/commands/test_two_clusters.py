@@ -113,6 +113,8 @@ disk list
 disk drain 99 ?
 disk undrain 99 ?
 disk remove 99 ?
+metadata-group pin 99 99 ?
+metadata-group unpin 99 ?
 config show
 config set history-window 1h
 upgrade status

@@ -41,6 +41,9 @@ pub async fn fetch_and_check(cluster: &'static SimCluster) -> Result<Value, Stri
     }
     let ids: Vec<_> = disks.iter().filter_map(|disk| read_disk_identity(disk)).collect();
     for group in json_items(&status["groups"]) {
+        if group["at_inline_limit"] == true {
+            journal::increment_counter("groups at their inline limit");
+        }
         let voters = json_items(&group["voters"]);
         let running = voters.iter().filter(|voter| ids.iter().any(|(id, _)| voter["disk"] == **id)).count();
         if running.saturating_sub(voters.len() / 2 + 1) < claimed {

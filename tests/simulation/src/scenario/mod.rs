@@ -51,6 +51,9 @@ pub async fn run(plan: SimulationPlan, script: Option<scripts::FaultScript>) {
     for bucket in BUCKETS {
         send_expecting_success(cluster, "PUT", &format!("/{bucket}")).await;
     }
+    if plan.has_growing_groups {
+        operator::lower_inline_limit(cluster).await;
+    }
     objects::populate(cluster).await;
     for gateway in cluster.gateways() {
         tokio::spawn(run_client(plan.think_time * 4, move || objects::run_random_operation(cluster, gateway)));

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::seq::SliceRandom;
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -40,6 +41,9 @@ pub async fn run_random_command(cluster: &'static SimCluster) {
     if !plan.has_commands {
         return;
     }
+    if plan.has_growing_groups && rand::random() {
+        return run_random_group_command(cluster).await;
+    }
     let target = pick_random(&nodes);
     let joined =
         nodes.iter().filter(|node| cluster.is_running(node.host) && !DRAINED_HOSTS.lock().contains(&node.host));
@@ -59,6 +63,30 @@ pub async fn run_random_command(cluster: &'static SimCluster) {
         _ => pick_random(&["gc/groups", "gc/disks", "scrub/start"]).to_owned(),
     };
     post_command(cluster, &route).await;
+}
+
+/// Sets an inline limit that a few keys of the registers reach.
+pub async fn lower_inline_limit(cluster: &'static SimCluster) {
+    post_command(cluster, "config/inline-limit?value=6000").await;
+}
+
+/// Changes the inline limit, or pins a group to one disk on each of some nodes, or unpins it.
+async fn run_random_group_command(cluster: &'static SimCluster) {
+    let group = rand::random_range(0..=cluster.plan.groups);
+    let route = match rand::random_range(0..6) {
+        0 => format!("config/inline-limit?value={}", pick_random(&["0", "6000", "auto"])),
+        1 => format!("metadata-groups/{group}/unpin"),
+        _ => {
+            let mut nodes = cluster.nodes();
+            nodes.shuffle(&mut rand::rng());
+            let disks = nodes.iter().filter_map(|node| Some(read_disk_identity(pick_random(&node.disks))?.0));
+            let disks: Vec<String> = disks.take(2 * cluster.plan.failures + 1).collect();
+            format!("metadata-groups/{group}/pin?disks={}", disks.join("%2C"))
+        }
+    };
+    if post_command(cluster, &route).await && route.contains("/pin") {
+        journal::increment_counter("groups pinned");
+    }
 }
 
 /// Replaces dead disks, ends drains, and waits until the cluster is healthy.
@@ -110,6 +138,12 @@ async fn take_recovery_step(cluster: &'static SimCluster) -> Result<(), String> 
         json_items(&status["disks"]).iter().find(|disk| ids.iter().all(|(_, node)| disk["node"] != *node))
     {
         post_command(cluster, &format!("nodes/{}/remove?force", lost_disk["node"])).await;
+    } else if let Some(group) = json_items(&status["groups"])
+        .iter()
+        .find(|group| group["changing"] == false && !json_items(&group["pinned_disks"]).is_empty())
+    {
+        // Later rounds expect the cluster to move voters off full disks.
+        post_command(cluster, &format!("metadata-groups/{}/unpin", group["group"])).await;
     } else if must_scrub {
         scrub_all_disks(cluster).await?;
     } else if !end_drain(cluster, &status).await && state == "healthy" {

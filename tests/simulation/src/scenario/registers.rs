@@ -20,9 +20,9 @@ static REQUEST_COUNTER: AtomicU64 = AtomicU64::new(1);
 /// Each key's requests. Those in flight have an unknown outcome.
 static HISTORY: Mutex<BTreeMap<u64, Vec<KeyEvent>>> = Mutex::new(BTreeMap::new());
 
-/// Most values are inline, and the others are a chunk.
+/// Most values are inline. A fifth are a chunk, and another fifth become one when their group reaches its inline limit.
 fn body_for_value(value: u64) -> Bytes {
-    value.to_le_bytes().repeat(if value.is_multiple_of(5) { 2_500 } else { 10 }).into()
+    value.to_le_bytes().repeat([2_500, 10, 500, 10, 10][(value % 5) as usize]).into()
 }
 
 pub async fn run_random_operation(cluster: &'static SimCluster, gateway: HostId) {

@@ -124,6 +124,9 @@ pub(super) fn describe_groups(observation: &ClusterObservation, facts: &ClusterF
     let group = |entry: &GroupEntry| {
         let leader = observation.overview.leaders.iter().find(|(group, ..)| *group == entry.id);
         let statistics = observation.statistics.get(&entry.id);
+        let load = observation.loads.get(&entry.id);
+        let size = load.and_then(|load| load.size);
+        let layout = &observation.overview.map.group_layout;
         let ended = observation.disk_heartbeats().flat_map(|disk| {
             disk.ended.iter().filter(|ended| ended.group == entry.id).map(|ended| StoppedReplica {
                 replica: ended.replica.0,
@@ -142,6 +145,12 @@ pub(super) fn describe_groups(observation: &ClusterObservation, facts: &ClusterF
             buckets: statistics.map(|statistics| statistics.buckets),
             objects: statistics.map(|statistics| statistics.objects),
             object_bytes: statistics.map(|statistics| statistics.object_bytes),
+            metadata_bytes: size.map(|size| size.total_bytes),
+            inline_bytes: size.map(|size| size.inline_bytes),
+            writes_per_second: load.map(|load| load.writes_per_second),
+            reads_per_second: load.map(|load| load.reads_per_second),
+            at_inline_limit: layout.at_inline_limit.contains(&entry.id),
+            pinned_disks: layout.pinned_disks_of(entry.id).iter().map(DiskId::to_string).collect(),
         }
     };
     observation.overview.map.groups.iter().map(group).collect()

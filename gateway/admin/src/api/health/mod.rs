@@ -26,10 +26,12 @@ use cairn_gateway_core::space::{MinioFiles, SpaceMeasurement};
 use cairn_gateway_data::in_flight;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
+use cairn_storage_api::client::load::fetch_group_loads;
 use cairn_storage_api::client::{Client, ServiceError, backup};
 use cairn_storage_api::cluster::diagnosis::{ClusterProblem, task_problem};
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::meta::backup::UnfinishedRestore;
+use cairn_storage_api::meta::load::GroupLoad;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::RepairEntry;
@@ -56,6 +58,8 @@ pub(super) struct ClusterObservation {
     pub reports: Vec<NodeReport>,
     /// Of the groups that respond.
     pub statistics: HashMap<GroupId, GroupStatistics>,
+    /// Empty in the periodic report for the metrics.
+    loads: HashMap<GroupId, GroupLoad>,
     pending_writes: HashMap<GroupId, Vec<RepairEntry>>,
     /// The chunks of pending writes that may lack a piece.
     overdue_chunks: BTreeSet<ChunkId>,
@@ -101,8 +105,18 @@ async fn gather_health_report(
     max_probe_age: Duration,
     space: Option<BoxFuture<'static, SpaceMeasurement>>,
 ) -> Result<HealthReport, S3Error> {
-    let (observation, space, memory_shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
-        observe_cluster(client),
+    let loads = OptionFuture::from(space.is_some().then(|| fetch_group_loads(client, GROUP_TIMEOUT)));
+    let (
+        (observation, loads),
+        space,
+        memory_shortages,
+        deleted_buckets,
+        events,
+        (replication, _),
+        backup,
+        has_unchecked_keys,
+    ) = tokio::join!(
+        futures::future::join(observe_cluster(client), loads),
         OptionFuture::from(space),
         memory::find_memory_shortages(client),
         async { timeout(GROUP_TIMEOUT, deleted_buckets::sum_deleted_buckets(client)).await.ok().flatten() },
@@ -120,6 +134,7 @@ async fn gather_health_report(
     let fatal_gateway_problem = gateway.all_master_keys_missing_problem().or(clock_problem);
     let mut observation = ClusterObservation {
         fatal_gateway_problem,
+        loads: loads.unwrap_or_default(),
         space,
         memory_shortages,
         deleted_buckets,
@@ -216,6 +231,7 @@ impl ClusterObservation {
             overview,
             reports: Vec::new(),
             statistics: HashMap::new(),
+            loads: HashMap::new(),
             pending_writes: HashMap::new(),
             overdue_chunks: BTreeSet::new(),
             disk_conditions: HashMap::new(),

@@ -100,6 +100,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
     }
     memory::add_memory_problems(&mut findings, &observation.memory_shortages);
     add_replication_problems(&mut findings, observation);
+    findings.0.extend(facts.diagnose_group_growth().into_iter().map(|problem| (Health::Healthy, problem)));
     let analysis =
         SpaceAnalysis::new(facts, observation.level, observation.backup.is_some_and(|backup| backup.running));
     add_space_problems_and_advice(&mut findings, observation, &analysis);

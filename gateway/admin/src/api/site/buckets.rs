@@ -23,7 +23,6 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_api::meta::replication::ReplicationConfig;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
 use cairn_storage_base::types::{UserId, now_ms};
-use rand::seq::IteratorRandom;
 
 use crate::api::quota;
 
@@ -264,8 +263,8 @@ async fn reserve_name_or_get_owned_bucket(
     name: &str,
     owner: UserId,
 ) -> Result<DirectoryEntry, S3Error> {
-    let group =
-        gateway.client(pass).map().metadata_groups().choose(&mut rand::rng()).ok_or(Code::ServiceUnavailable)?;
+    let chosen = gateway.bucket_group_chooser().choose_group(gateway.client(pass), name).await;
+    let group = chosen.ok_or(Code::ServiceUnavailable)?.group;
     let reserve =
         commands::ReserveBucket { name: name.to_owned(), owner, region: gateway.settings().region.clone(), group };
     match gateway.submit_to_root(pass, reserve).await? {

@@ -117,6 +117,7 @@ async fn begin_session(
         storage_rule,
         minio_defaults: map.minio_defaults,
         new_buckets_need_policy: map.new_buckets_need_policy,
+        inline_limit_bytes: map.group_layout.inline_limit_bytes,
         time_ms: session.time_ms,
         groups: groups.collect(),
         lease_ms: BACKUP_LEASE_MS,

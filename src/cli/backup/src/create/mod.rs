@@ -95,6 +95,7 @@ async fn write_backup(
         storage_rule: description.storage_rule,
         minio_defaults: description.minio_defaults,
         new_buckets_need_policy: description.new_buckets_need_policy,
+        inline_limit_bytes: description.inline_limit_bytes,
         time_ms: description.time_ms,
         groups,
         chunks: totals.chunks,

@@ -33,6 +33,9 @@ pub struct BackupIndex {
     /// Whether the cluster's setting `own-buckets` is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub new_buckets_need_policy: bool,
+    /// The cluster's setting `inline-limit`, unless it is automatic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inline_limit_bytes: Option<u64>,
     /// The moment of the backup, by the cluster's clock.
     pub time_ms: UnixMillis,
     pub groups: Vec<BackupGroupIndex>,

@@ -84,6 +84,7 @@ impl RepositoryFixture {
             storage_rule: StorageRule::default(),
             minio_defaults: false,
             new_buckets_need_policy: false,
+            inline_limit_bytes: None,
             time_ms,
             groups,
             chunks: chunks.len() as u64,

@@ -77,12 +77,13 @@ async fn free_lost_bucket_names(client: &Client, damage: &BackupDamage) -> Resul
     }
 }
 
-/// Gives the new cluster's map the default storage rule, `minio-defaults` and `own-buckets` of the old one.
+/// Gives the new cluster's map the default storage rule, `minio-defaults`, `own-buckets` and `inline-limit` of the old one.
 async fn restore_cluster_defaults(client: &Client, index: &BackupIndex) -> Result<()> {
-    let BackupIndex { storage_rule, minio_defaults, new_buckets_need_policy, .. } = *index;
+    let BackupIndex { storage_rule, minio_defaults, new_buckets_need_policy, inline_limit_bytes, .. } = *index;
     for _ in 0..MAX_ATTEMPTS {
         let map = client.read(ROOT_GROUP, queries::Map {}).await?.context("the new cluster has no map")?;
-        let restored = ClusterMap { storage_rule, minio_defaults, new_buckets_need_policy, ..map.clone() };
+        let mut restored = ClusterMap { storage_rule, minio_defaults, new_buckets_need_policy, ..map.clone() };
+        restored.group_layout.inline_limit_bytes = inline_limit_bytes;
         if restored == map {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! while that group is down.
 
 mod groups;
+mod growth;
 mod members;
 mod shortages;
 
@@ -164,6 +165,11 @@ impl<'a> ClusterFacts<'a> {
     /// Returns the problem of the voters for which early garbage collection waits at this cluster level, if any.
     pub fn diagnose_blocked_collection(&self, level: ClusterLevel) -> Option<ClusterProblem> {
         shortages::diagnose_blocked_collection(self, level)
+    }
+
+    /// Returns the problems of groups that outgrow a disk, or have left their pinned disks. Neither endangers data yet.
+    pub fn diagnose_group_growth(&self) -> Vec<ClusterProblem> {
+        growth::diagnose_group_growth(self)
     }
 
     fn late_voter_disks_except(&self, is_exempt: impl Fn(GroupId, ReplicaId) -> bool) -> Vec<DiskId> {

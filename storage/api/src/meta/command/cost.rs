@@ -22,6 +22,42 @@ pub const MAX_PROPOSED_DELETES: usize = 250;
 const MAX_ROWS_WITHOUT_PREFETCH: usize = 8;
 
 impl Command {
+    /// Whether the command writes or deletes a few object versions. Most commands of a busy group do.
+    pub fn is_small_object_write(&self) -> bool {
+        let is_object_write = matches!(
+            self,
+            Self::PutObject { .. }
+                | Self::PutPart { .. }
+                | Self::AppendObject { .. }
+                | Self::CopyObject { .. }
+                | Self::RenameObject { .. }
+                | Self::SetLabel { .. }
+                | Self::SetLock { .. }
+                | Self::DeleteObjects { .. }
+                | Self::DeleteVersions { .. }
+                | Self::ExpireVersions { .. }
+        );
+        is_object_write && !self.needs_prefetch()
+    }
+
+    /// Returns commands that together read the rows of this one, and can be prefetched in parallel: a bulk delete in
+    /// parts, or else the command itself. Returns none if its rows are few and probably cached.
+    pub fn split_for_prefetch(&self) -> Vec<Self> {
+        const PART_LEN: usize = MAX_ROWS_WITHOUT_PREFETCH;
+        match *self {
+            Self::DeleteVersions { bucket, owner, ref targets, bypass } => targets
+                .chunks(PART_LEN)
+                .map(|part| Self::DeleteVersions { bucket, owner, targets: part.to_vec(), bypass })
+                .collect(),
+            Self::ExpireVersions { bucket, owner, ref targets } => targets
+                .chunks(PART_LEN)
+                .map(|part| Self::ExpireVersions { bucket, owner, targets: part.to_vec() })
+                .collect(),
+            _ if self.is_small_object_write() || self.needs_prefetch() => vec![self.clone()],
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether a leader prefetches the command's rows. The match is exhaustive so that each new command must choose.
     pub fn needs_prefetch(&self) -> bool {
         match self {

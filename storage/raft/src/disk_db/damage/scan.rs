@@ -76,9 +76,9 @@ impl DiskDb {
         let open = |is_paranoid| {
             let mut options = Options::default();
             options.set_paranoid_checks(is_paranoid);
-            let (open_files, shard_bits) = descriptors::installed_limits().table_cache_options();
-            options.set_max_open_files(open_files);
-            options.set_table_cache_num_shard_bits(shard_bits);
+            // A scan reads one file after the other, and the live database keeps its own open.
+            options.set_max_open_files(descriptors::installed_limits().per_cache as i32);
+            options.set_table_cache_num_shard_bits(2);
             // Use the live database's setting. Otherwise a read-only open dereferences a null pointer in RocksDB.
             options.set_track_and_verify_wals_in_manifest(true);
             DB::open_cf_for_read_only(&options, path, &self.family_names, false)

@@ -1,4 +1,14 @@
-//! RocksDB's blob files, and how many of them can be rewritten within a budget. No I/O.
+//! RocksDB's blob files, how many of them can be rewritten within a budget, and which keys refer to them. No I/O.
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+/// The keys of a table file.
+pub struct TableSpan<'a> {
+    pub first_key: &'a [u8],
+    pub last_key: &'a [u8],
+    pub is_selected: bool,
+}
 
 /// One blob file of a column family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +37,37 @@ pub fn parse_listing(listing: &str) -> Vec<BlobFile> {
         })
     };
     listing.lines().filter(|line| line.starts_with("blob_file_number:")).filter_map(file).collect()
+}
+
+/// Returns the numbers of the table files in that listing that refer to a blob file up to number `last_blob_file`.
+pub fn tables_referring_up_to(listing: &str, last_blob_file: u64) -> HashSet<u64> {
+    let table = |line: &str| {
+        let oldest = line.rsplit_once(" blob_file:")?.1.split('(').next()?;
+        let number = line.split_once(':')?.0.trim().parse().ok()?;
+        (oldest.parse::<u64>().ok()? <= last_blob_file).then_some(number)
+    };
+    listing.lines().filter_map(table).collect()
+}
+
+/// Returns the key ranges that cover the selected tables, each from its first key to its last. Neighbours form one
+/// range, unless another table begins between them.
+pub fn cover_tables<'a>(tables: &[TableSpan<'a>]) -> Vec<RangeInclusive<&'a [u8]>> {
+    let mut tables: Vec<_> = tables.iter().collect();
+    tables.sort_unstable_by_key(|table| table.first_key);
+    let mut ranges: Vec<RangeInclusive<&[u8]>> = Vec::new();
+    let mut is_adjacent = false;
+    for table in tables {
+        let overlaps = ranges.last().is_some_and(|last| table.first_key <= *last.end());
+        match ranges.last_mut() {
+            Some(last) if table.is_selected && (overlaps || is_adjacent) => {
+                *last = *last.start()..=table.last_key.max(last.end());
+            }
+            _ if table.is_selected => ranges.push(table.first_key..=table.last_key),
+            _ => {}
+        }
+        is_adjacent = table.is_selected;
+    }
+    ranges
 }
 
 /// How many of the oldest files to rewrite, so that at most `budget` bytes are moved.

@@ -8,6 +8,8 @@
 //! | Rewrite the oldest blob files | Deleted blobs that share a file with live ones | Those files' live blobs |
 //!
 //! RocksDB's own blob garbage collection is off, because it moves a fixed share of all blobs whatever space is free.
+//! Moving a blob rewrites the table file that has its key. Only those tables are compacted, and the ids of bodies begin
+//! with their time, so the oldest blobs have few. The work of a pass therefore does not grow with the other bodies.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -16,7 +18,7 @@ use cairn_storage_base::ballast;
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
 
-use super::blob_files::{self, BlobFile};
+use super::blob_files::{self, BlobFile, TableSpan};
 use super::min_free_for_writes;
 use crate::consensus::codec;
 use crate::disk_db::{DiskDb, LOG_FAMILY, keys, largest_compaction_bytes};
@@ -25,8 +27,10 @@ use crate::disk_db::{DiskDb, LOG_FAMILY, keys, largest_compaction_bytes};
 const MIN_GAIN_BYTES: u64 = 4 << 20;
 /// Fewer tombstones in a column family do not slow its scans down.
 const MIN_DELETIONS: u64 = 64;
-/// The maximum bytes of live blobs that one compaction pass moves to new files.
-const MAX_MOVED_BYTES: u64 = 1 << 30;
+/// The bytes of live blobs that one pass moves to new files, if the free space allows it.
+const MOVED_BYTES_PER_PASS: u64 = 1 << 30;
+/// A pass moves more blobs if the tables that refer to them are large: this many bytes for each byte of those.
+const MOVED_BYTES_PER_TABLE_BYTE: u64 = 4;
 /// An upper estimate of what a table file needs for a record besides its key and value, in bytes.
 const RECORD_OVERHEAD: u64 = 32;
 
@@ -64,6 +68,8 @@ pub enum ReclaimProgress {
     /// Blob files were rewritten, and the next pass may rewrite more.
     More,
 }
+
+type KeySpan = std::ops::RangeInclusive<Vec<u8>>;
 
 /// One pass of flushes and compactions that frees the space of deleted records in a metadata database.
 struct ReclaimPass<'a> {
@@ -145,7 +151,7 @@ impl ReclaimPass<'_> {
         // Compact the smallest first: each compaction may free the space that the next one needs.
         due.sort_by_cached_key(|family_name| self.table_bytes(family_name));
         for family_name in due {
-            if !self.compact_if_fits(family_name, BottommostLevelCompaction::ForceOptimized, 0) {
+            if !self.compact_if_fits(family_name, None, BottommostLevelCompaction::ForceOptimized, 0) {
                 result = ReclaimProgress::Blocked;
             }
         }
@@ -278,9 +284,15 @@ impl ReclaimPass<'_> {
             .is_ok()
     }
 
-    /// Compacts a column family if the free space suffices for its tables and `moved` bytes of blobs. Returns whether
+    /// Compacts a column family, or these `keys` of it, if the free space suffices for its tables and `moved` bytes of blobs. Returns whether
     /// it did.
-    fn compact_if_fits(&self, family_name: &str, bottommost: BottommostLevelCompaction, moved: u64) -> bool {
+    fn compact_if_fits(
+        &self,
+        family_name: &str,
+        keys: Option<&KeySpan>,
+        bottommost: BottommostLevelCompaction,
+        moved: u64,
+    ) -> bool {
         // Moved blobs use the budget; the tables may then also use the half of the free space outside the budget.
         if !self.flush_if_fits(family_name)
             || !self.full_compaction_fits(family_name, self.step_limit_bytes().saturating_sub(moved / 2))
@@ -294,14 +306,48 @@ impl ReclaimPass<'_> {
         }
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(bottommost);
-        self.db.database().compact_range_cf_opt(&family, None::<&[u8]>, None::<&[u8]>, &options);
+        self.db.database().compact_range_cf_opt(&family, keys.map(KeySpan::start), keys.map(KeySpan::end), &options);
         true
     }
 
+    fn file_listing(&self, family_name: &str) -> String {
+        let Ok(family) = self.db.column_family(family_name) else { return String::new() };
+        self.db.database().property_value_cf(&family, "rocksdb.sstables").ok().flatten().unwrap_or_default()
+    }
+
     fn blob_files(&self, family_name: &str) -> Vec<BlobFile> {
-        let Ok(family) = self.db.column_family(family_name) else { return Vec::new() };
-        let listing = self.db.database().property_value_cf(&family, "rocksdb.sstables");
-        blob_files::parse_listing(&listing.ok().flatten().unwrap_or_default())
+        blob_files::parse_listing(&self.file_listing(family_name))
+    }
+
+    /// Returns the keys of the tables that refer to the blob files up to number `last_file`, and those tables' bytes.
+    fn keys_of_blob_files(&self, family_name: &str, last_file: u64) -> (Vec<KeySpan>, u64) {
+        let tables: Vec<LiveFile> = self.table_files(family_name).collect();
+        let numbers = blob_files::tables_referring_up_to(&self.file_listing(family_name), last_file);
+        let is_selected = |table: &LiveFile| {
+            table
+                .name
+                .trim_matches(|it: char| !it.is_ascii_digit())
+                .parse()
+                .is_ok_and(|number| numbers.contains(&number))
+        };
+        let spans = tables.iter().filter_map(|table| {
+            let (first_key, last_key) = table.start_key.as_deref().zip(table.end_key.as_deref())?;
+            Some(TableSpan { first_key, last_key, is_selected: is_selected(table) })
+        });
+        let ranges = blob_files::cover_tables(&spans.collect::<Vec<_>>());
+        let bytes = tables.iter().filter(|table| is_selected(table)).map(|table| table.size as u64).sum();
+        (ranges.iter().map(|range| range.start().to_vec()..=range.end().to_vec()).collect(), bytes)
+    }
+
+    /// Returns the number of the last of the oldest blob files to rewrite in this pass.
+    fn choose_last_blob_file(&self, family_name: &str) -> Option<u64> {
+        let files = self.blob_files(family_name);
+        let last_within = |budget: u64| {
+            let count = blob_files::count_oldest_that_fit(&files, self.step_limit_bytes().min(budget));
+            Some(files.get(count.checked_sub(1)?)?.number)
+        };
+        let (_, table_bytes) = self.keys_of_blob_files(family_name, last_within(MOVED_BYTES_PER_PASS)?);
+        last_within(MOVED_BYTES_PER_PASS.max(table_bytes.saturating_mul(MOVED_BYTES_PER_TABLE_BYTE)))
     }
 
     /// Moves the live blobs of the oldest files to new ones, if enough of all blobs is garbage.
@@ -312,34 +358,38 @@ impl ReclaimPass<'_> {
         {
             return ReclaimProgress::Done;
         }
-        // With all tables on the last level, each blob is visited once.
-        if !self.compact_if_fits(family_name, BottommostLevelCompaction::Skip, 0) {
+        let oldest_file = || self.blob_files(family_name).first().map(|file| file.number);
+        let oldest_before = oldest_file();
+        let Some(last_file) = self.choose_last_blob_file(family_name) else { return ReclaimProgress::Blocked };
+        // With their tables on the last level, each blob is visited once.
+        let settle = |keys: &KeySpan| self.compact_if_fits(family_name, Some(keys), BottommostLevelCompaction::Skip, 0);
+        if !self.keys_of_blob_files(family_name, last_file).0.iter().all(settle) {
             return ReclaimProgress::Blocked;
         }
+        for keys in self.keys_of_blob_files(family_name, last_file).0 {
+            self.move_blobs(family_name, &keys, last_file);
+        }
+        // Reset this even after an error, because RocksDB may have applied options that it failed to store.
+        self.set_options(family_name, &[("enable_blob_garbage_collection", "false")]);
+        self.db.apply_compaction_setting(family_name);
+        if oldest_file() == oldest_before { ReclaimProgress::Blocked } else { ReclaimProgress::More }
+    }
+
+    /// Moves the live blobs of these `keys` out of the blob files up to number `last_file`. Leaves RocksDB's garbage
+    /// collection on, and its own compactions off.
+    fn move_blobs(&self, family_name: &str, keys: &KeySpan, last_file: u64) {
         let files = self.blob_files(family_name);
-        let count = blob_files::count_oldest_that_fit(&files, self.step_limit_bytes().min(MAX_MOVED_BYTES));
-        if count == 0 {
-            return ReclaimProgress::Blocked;
-        }
-        let moved = files.iter().take(count).map(BlobFile::live_bytes).sum();
+        let oldest = files.iter().take_while(|file| file.number <= last_file);
+        let moved = oldest.clone().map(BlobFile::live_bytes).sum();
         // RocksDB takes the cutoff as a fraction of the files and rounds down, so add half a file.
-        let cutoff = ((count as f64 + 0.5) / files.len() as f64).min(1.0).to_string();
+        let cutoff = ((oldest.count() as f64 + 0.5) / files.len() as f64).min(1.0).to_string();
         let gc_options = [
             ("disable_auto_compactions", "true"),
             ("enable_blob_garbage_collection", "true"),
             ("blob_garbage_collection_age_cutoff", cutoff.as_str()),
         ];
         if self.set_options(family_name, &gc_options) {
-            self.compact_if_fits(family_name, BottommostLevelCompaction::ForceOptimized, moved);
-        }
-        // Reset this even after an error, because RocksDB may have applied options that it failed to store.
-        self.set_options(family_name, &[("enable_blob_garbage_collection", "false")]);
-        self.db.apply_compaction_setting(family_name);
-        let oldest = |files: &[BlobFile]| files.first().map(|file| file.number);
-        if oldest(&self.blob_files(family_name)) == oldest(&files) {
-            ReclaimProgress::Blocked
-        } else {
-            ReclaimProgress::More
+            self.compact_if_fits(family_name, Some(keys), BottommostLevelCompaction::ForceOptimized, moved);
         }
     }
 

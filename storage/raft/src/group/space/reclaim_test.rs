@@ -89,6 +89,43 @@ fn no_pass_moves_more_live_blobs_than_its_budget() {
 }
 
 #[test]
+fn moving_the_oldest_blobs_rewrites_only_the_tables_that_have_their_keys() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = open(dir.path());
+    let family = db.column_family(INLINE).unwrap();
+    let pass = ReclaimPass { db: &db, urgency: ReclaimUrgency::Idle, max_step_bytes: MIB };
+    assert!(pass.set_options(INLINE, &[("target_file_size_base", "4096")]));
+    // Two groups, whose ids ascend with the time. Long keys fill many tables.
+    let key = |number: u32| {
+        [&[number as u8 % 2][..], &number.to_be_bytes(), &blake3::hash(&number.to_be_bytes()).as_bytes().repeat(4)]
+            .concat()
+    };
+    let is_kept = |number: &u32| number % 4 < 2;
+    for number in 0..8192 {
+        db.database().put_cf(&family, key(number), vec![number as u8; 2048]).unwrap();
+        if number % 512 == 511 {
+            db.database().flush_cf(&family).unwrap();
+        }
+    }
+    (0..8192)
+        .filter(|number| !is_kept(number))
+        .for_each(|number| db.database().delete_cf(&family, key(number)).unwrap());
+    assert!(pass.compact_if_fits(INLINE, None, BottommostLevelCompaction::ForceOptimized, 0));
+
+    let table_names = || pass.table_files(INLINE).map(|table| table.name).collect::<Vec<_>>();
+    let before = table_names();
+    assert_eq!(pass.run(), ReclaimProgress::More);
+    let rewritten = before.iter().filter(|name| !table_names().contains(name)).count();
+    assert!((2..=before.len() / 3).contains(&rewritten), "{rewritten} of {}", before.len());
+    while pass.run() == ReclaimProgress::More {}
+    assert!(db.int_property(INLINE, "rocksdb.live-blob-file-garbage-size") < MIN_GAIN_BYTES);
+    for number in 0..8192 {
+        let expected = is_kept(&number).then(|| vec![number as u8; 2048]);
+        assert!(db.database().get_cf(&family, key(number)).unwrap() == expected, "{number}");
+    }
+}
+
+#[test]
 fn a_busy_disk_tolerates_more_garbage_than_an_idle_one() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());

@@ -4,6 +4,10 @@
 //!
 //! Lifecycle processing deletes only what its rules select at the moment of deletion.
 
+mod pace;
+#[cfg(test)]
+mod scan_test;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +27,13 @@ use cairn_storage_api::meta::{Command, Rejection, TypedCommand, commands, querie
 use cairn_storage_base::types::{BucketId, GroupId, UserId, VersionId};
 use futures::future::try_join_all;
 
+use self::pace::ScanPacer;
 use crate::{MaintenanceNode, RepairOptions};
 
 /// Versions or uploads per query.
 const PAGE_LEN: u32 = 500;
 /// Maximum number of concurrent storage class transitions or tag lookups.
 const CONCURRENT_REQUESTS: usize = 32;
-/// Pause between two pages of versions or uploads.
-const PAGE_DELAY: Duration = Duration::from_millis(20);
 
 pub async fn run_lifecycle(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
     // For each bucket, the day of its last scan and the `settings_fingerprint` of its settings then.
@@ -185,17 +188,37 @@ impl LifecycleScan<'_> {
                 || self.apply_rules_to_range(versioning, today, ListFrom::Start, Some(&bookmark.after)).await?))
     }
 
-    /// Scans the object versions from `from` to the last key, or to the page that finishes the key `until`. Saves its
-    /// progress in bookmarks labelled with `scan_id`, the scan's day and settings fingerprint. Returns `false` if the bucket
+    /// Scans the versions under the rules' prefixes from `from` to the last key, or to the page that finishes the key
+    /// `until`. Saves its progress in bookmarks labelled with `scan_id`, the scan's day and settings fingerprint. Returns `false` if the bucket
     /// settings changed meanwhile.
     async fn apply_rules_to_range(
         &self,
         versioning: Versioning,
         scan_id: (u64, u64),
-        mut from: ListFrom,
+        from: ListFrom,
         until: Option<&str>,
     ) -> Result<bool, ServiceError> {
-        let Some(prefix) = lifecycle::common_rule_prefix(self.rules) else { return Ok(true) };
+        let mut pacer = ScanPacer::new(self.group);
+        let prefixes = lifecycle::disjoint_rule_prefixes(self.rules, LifecycleRule::acts_on_versions);
+        for prefix in prefixes.into_iter().take_while(|prefix| until.is_none_or(|until| *prefix <= until)) {
+            if !self.apply_rules_to_prefix(versioning, scan_id, prefix, from.clone(), until, &mut pacer).await? {
+                return Ok(false);
+            }
+            pacer.pause_if_due(self.node.client()).await;
+        }
+        Ok(true)
+    }
+
+    /// Does the work of [`Self::apply_rules_to_range`] for the keys that have `prefix`.
+    async fn apply_rules_to_prefix(
+        &self,
+        versioning: Versioning,
+        scan_id: (u64, u64),
+        prefix: &str,
+        mut from: ListFrom,
+        until: Option<&str>,
+        pacer: &mut ScanPacer,
+    ) -> Result<bool, ServiceError> {
         let mut evaluator = LifecycleEvaluator::new(self.rules, versioning, self.calendar);
         let mut after = None;
         // Hold one version back: only the next one shows whether it is the last of its key.
@@ -257,6 +280,7 @@ impl LifecycleScan<'_> {
             }
             let Some((key, version)) = next else { return Ok(true) };
             if let Some(after) = last_complete_key
+                && pacer.claim_due_bookmark()
                 && self
                     .submit_if_settings_unchanged(Command::SetBookmark {
                         bucket,
@@ -271,7 +295,7 @@ impl LifecycleScan<'_> {
                 return Ok(true);
             }
             (from, after) = (ListFrom::AfterKey(key), Some(VersionSelector::Id(version)));
-            tokio::time::sleep(PAGE_DELAY).await;
+            pacer.pause_if_due(self.node.client()).await;
         }
     }
 
@@ -390,14 +414,23 @@ impl LifecycleScan<'_> {
 
     /// Aborts expired multipart uploads. Returns `false` if the bucket settings changed meanwhile.
     async fn abort_expired_uploads(&self) -> Result<bool, ServiceError> {
-        if self.rules.iter().all(|rule| rule.abort_after_days.is_none()) {
-            return Ok(true);
+        let mut pacer = ScanPacer::new(self.group);
+        for prefix in
+            lifecycle::disjoint_rule_prefixes(self.rules, |rule| rule.enabled && rule.abort_after_days.is_some())
+        {
+            if !self.abort_expired_uploads_under(prefix, &mut pacer).await? {
+                return Ok(false);
+            }
         }
+        Ok(true)
+    }
+
+    async fn abort_expired_uploads_under(&self, prefix: &str, pacer: &mut ScanPacer) -> Result<bool, ServiceError> {
         let mut from = ListFrom::Start;
         let mut after_upload = None;
         loop {
             let bucket = self.bucket;
-            let prefix = String::new();
+            let prefix = prefix.to_owned();
             let delimiter = None;
             let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE_LEN };
             let ListingPage { entries, more } = self.node.client().read(self.group, query).await?;
@@ -415,7 +448,7 @@ impl LifecycleScan<'_> {
             }
             let Some((key, upload)) = last.filter(|_| more) else { return Ok(true) };
             (from, after_upload) = (ListFrom::AfterKey(key), Some(upload));
-            tokio::time::sleep(PAGE_DELAY).await;
+            pacer.pause_if_due(self.node.client()).await;
         }
     }
 }

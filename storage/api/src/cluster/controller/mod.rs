@@ -14,11 +14,17 @@
 //! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit. A
 //! voter or learner that has no space for its snapshot moves to a disk that has.
 //!
+//! The voters of a [large group](super::growth) are balanced by size instead of by count, one at a time. Those of a
+//! pinned group stay on its disks, unless the group would be more crowded there, or lack a voter.
+//!
 //! # Invariants
 //! - A voter's health is tracked separately from that of its disk. Settings that decide when data is dropped or moved
 //!   come from the cluster map, not from one node's flags.
 //! - A group never grows into one that survives fewer nodes. Surplus voters leave in one change, and only while all
 //!   remaining voters run.
+
+mod pins;
+mod sites;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -27,8 +33,10 @@ use cairn_storage_base::types::{
     ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, JoiningReplica, NodeId, ReplicaId,
 };
 
+pub use self::pins::{PinObstacle, find_pin_obstacle};
+use self::sites::{GroupCrowding, Voter, VoterCost, VoterLoad, VoterSites};
 use super::space::SpaceByDisk;
-use super::topology::{DiskSite, DiskTopology, domain_sizes, tolerance_of_sites};
+use super::topology::{DiskSite, tolerance_of_sites};
 
 /// The number of voters that survives one failure. No group has fewer while there are disks for them.
 const MIN_VOTERS: usize = 3;
@@ -153,129 +161,6 @@ impl ReplicaIdAllocator {
     }
 }
 
-type Voter = (ReplicaId, DiskId);
-
-/// The disks of the cluster, as places for voters.
-struct VoterSites<'a> {
-    topology: DiskTopology<'a>,
-    /// The disks that are active and up.
-    candidates: Vec<DiskSite>,
-    spaces: &'a SpaceByDisk,
-    /// The candidates that are not full.
-    with_space: Vec<DiskSite>,
-    /// How many voters a group should have.
-    target_voters: usize,
-    /// How many voters each disk, node and rack has once the changes in progress are complete.
-    disk_load: Vec<i32>,
-    node_load: Vec<i32>,
-    rack_load: Vec<i32>,
-}
-
-impl<'a> VoterSites<'a> {
-    fn new(map: &'a ClusterMap, observed: &impl ObservedHealth, spaces: &'a SpaceByDisk) -> Self {
-        let topology = DiskTopology::from_map(map).with_devices(spaces);
-        let mut candidates = topology.select_sites(DiskEntry::accepts_chunks);
-        let target_voters = match domain_sizes(&candidates, |site| site.node)[..] {
-            _ if map.layout.failures < 2 => MIN_VOTERS,
-            // Further voters would all be on the first node, and the group would no longer survive its loss.
-            [_, 1, 1] => MIN_VOTERS,
-            _ => candidates.len().clamp(MIN_VOTERS, MAX_VOTERS),
-        };
-        candidates.retain(|site| observed.is_up(topology.disk_entry(*site).id));
-        let has_space = |disk: DiskId| !observed.is_full(disk) && !spaces.is_tight_for_voters(disk);
-        let with_space = candidates.iter().copied().filter(|site| has_space(topology.disk_entry(*site).id)).collect();
-        let zeros = || vec![0; map.disks.len()];
-        Self {
-            topology,
-            candidates,
-            spaces,
-            with_space,
-            target_voters,
-            disk_load: zeros(),
-            node_load: zeros(),
-            rack_load: zeros(),
-        }
-    }
-
-    fn add_load(&mut self, entry: &GroupEntry, amount: i32) {
-        let stays = |(replica, _): &&Voter| entry.joining.iter().all(|learner| learner.replaces != Some(*replica));
-        let voters = entry.replicas.iter().filter(stays).map(|(_, disk)| *disk);
-        for site in
-            voters.chain(entry.joining.iter().map(|learner| learner.disk)).filter_map(|disk| self.topology.site(disk))
-        {
-            self.disk_load[site.disk] += amount;
-            self.node_load[site.node] += amount;
-            self.rack_load[site.rack] += amount;
-        }
-    }
-
-    fn sites(&self, voters: &[Voter]) -> Vec<DiskSite> {
-        voters.iter().filter_map(|(_, disk)| self.topology.site(*disk)).collect()
-    }
-
-    /// Rates `site` as the place for a voter beside the group's `others`. `vacated` is the site that the voter has now,
-    /// if any; the load is counted without it.
-    fn placement_cost(&self, site: DiskSite, others: &[DiskSite], vacated: Option<DiskSite>) -> VoterCost {
-        let on_node = others.iter().filter(|other| other.node == site.node).count();
-        let in_rack = others.iter().filter(|other| other.rack == site.rack).count();
-        let on_device = others.iter().filter(|other| other.device == site.device).count();
-        let node_load = self.node_load[site.node] - i32::from(vacated.is_some_and(|from| from.node == site.node));
-        let rack_load = self.rack_load[site.rack] - i32::from(vacated.is_some_and(|from| from.rack == site.rack));
-        VoterCost {
-            crowding: GroupCrowding { on_node, in_rack, on_device },
-            load: VoterLoad { on_node: node_load, in_rack: rack_load },
-        }
-    }
-
-    fn is_nearly_full(&self, site: DiskSite) -> bool {
-        self.spaces.is_tight_for_voters(self.topology.disk_entry(site).id)
-    }
-
-    /// Returns the disks that are not known to lack the space for a voter that is on `from`.
-    fn sites_not_known_too_full_for(&self, from: DiskSite) -> impl Iterator<Item = DiskSite> {
-        let id = |site: DiskSite| self.topology.disk_entry(site).id;
-        self.with_space
-            .iter()
-            .copied()
-            .filter(move |to| self.spaces.has_space_for_voter(id(from), id(*to)) != Some(false))
-    }
-
-    /// Returns the cheapest of `sites`. Free space counts for less than crowding, and for more than load. Among equals,
-    /// the disk with the fewest voters wins.
-    fn cheapest_site(
-        &self,
-        sites: impl Iterator<Item = DiskSite>,
-        cost: impl Fn(DiskSite) -> VoterCost,
-    ) -> Option<DiskSite> {
-        sites.min_by_key(|site| {
-            let VoterCost { crowding, load } = cost(*site);
-            (crowding, self.is_nearly_full(*site), load, self.disk_load[site.disk], self.topology.disk_entry(*site).id)
-        })
-    }
-}
-
-/// The cost of a voter's place. Here and in its parts, the order of the fields is their order of importance.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct VoterCost {
-    crowding: GroupCrowding,
-    load: VoterLoad,
-}
-
-/// How many other voters of the same group are near a voter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-struct GroupCrowding {
-    on_node: usize,
-    in_rack: usize,
-    on_device: usize,
-}
-
-/// How many other voters of all groups are near a voter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-struct VoterLoad {
-    on_node: i32,
-    in_rack: i32,
-}
-
 /// A voter, and the cost of the site that it has now.
 struct RatedVoter {
     voter: Voter,
@@ -357,7 +242,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
             entry.all_replicas().all(|(_, taken)| taken != id(*to))
                 && self.disks.spaces.has_space_for_snapshot(bytes, id(*to))
         };
-        let cost = |site| self.disks.placement_cost(site, &others, Some(from));
+        let cost = |site| self.disks.placement_cost(self.entry.id, site, &others, Some(from));
         let to = self.disks.cheapest_site(self.disks.with_space.iter().copied().filter(fits), cost)?;
         (cost(to).crowding <= cost(from).crowding).then(|| id(to))
     }
@@ -401,7 +286,8 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
                 .iter()
                 .copied()
                 .filter(|candidate| !taken.contains(candidate) && !sites.contains(candidate));
-            let Some(best) = self.disks.cheapest_site(free, |site| self.disks.placement_cost(site, &sites, None))
+            let Some(best) =
+                self.disks.cheapest_site(free, |site| self.disks.placement_cost(self.entry.id, site, &sites, None))
             else {
                 break;
             };
@@ -451,7 +337,12 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
             let site = self.disks.topology.site(voter.1)?;
             let mut others = self.disks.sites(voters);
             others.retain(|other| *other != site);
-            Some(RatedVoter { voter: *voter, site, cost: self.disks.placement_cost(site, &others, Some(site)), others })
+            Some(RatedVoter {
+                voter: *voter,
+                site,
+                cost: self.disks.placement_cost(self.entry.id, site, &others, Some(site)),
+                others,
+            })
         })
     }
 
@@ -460,31 +351,47 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         let are_all_running = voters.iter().all(|voter| self.is_running(voter));
         let moves = self.voter_costs(voters).filter_map(|rated| {
             let RatedVoter { voter: (replaced, _), site: from, cost: current_cost, others } = rated;
-            let cost = |site| self.disks.placement_cost(site, &others, Some(from));
-            let is_elsewhere = |site: &DiskSite| site.node != from.node && !others.contains(site);
+            let cost = |site| self.disks.placement_cost(self.entry.id, site, &others, Some(from));
             let spread = || {
                 let free = self.disks.candidates.iter().copied().filter(|to| !others.contains(to));
                 let to = self.disks.cheapest_site(free, cost)?;
                 (cost(to).crowding < current_cost.crowding).then_some(to)
             };
+            let free_sites =
+                || self.disks.sites_not_known_too_full_for(self.entry.id, from).filter(|to| !others.contains(to));
             let find_space = || {
-                let to = self.disks.cheapest_site(
-                    self.disks.sites_not_known_too_full_for(from).filter(|to| !others.contains(to)),
-                    cost,
-                )?;
+                let to = self.disks.cheapest_site(free_sites(), cost)?;
                 (cost(to).crowding <= current_cost.crowding).then_some(to)
             };
-            let even_out = || {
-                let to = self
-                    .disks
-                    .cheapest_site(self.disks.sites_not_known_too_full_for(from).filter(is_elsewhere), cost)?;
+            let even_out_counts = || {
+                let to = self.disks.cheapest_site(free_sites().filter(|to| to.node != from.node), cost)?;
                 (cost(to) < current_cost).then_some(to)
+            };
+            let bytes = self.disks.large_group_bytes(self.entry.id);
+            // The gain must exceed the error of the recorded sizes.
+            let even_out_sizes = || {
+                let to = find_space()?;
+                let [before, after] = [current_cost, cost(to)].map(|cost| cost.large_groups.on_device + bytes);
+                (after * 4 <= before * 3).then_some(to)
+            };
+            let improve = || {
+                let is_nearly_full = self.disks.is_nearly_full(from);
+                let follow_pin = || self.disks.find_pinned_site(self.entry.id, from, &others);
+                if current_cost.is_off_pin {
+                    return follow_pin().or_else(|| is_nearly_full.then(find_space)?);
+                }
+                if self.disks.is_pinned(self.entry.id) {
+                    return is_nearly_full.then(follow_pin)?;
+                }
+                is_nearly_full.then(find_space).flatten().or_else(|| match bytes {
+                    0 => (current_cost.load > VoterLoad::default()).then(even_out_counts)?,
+                    _ => (self.disks.large_joining == 0).then(even_out_sizes)?,
+                })
             };
             let to = (current_cost.crowding > GroupCrowding::default())
                 .then(spread)
                 .flatten()
-                .or_else(|| (are_all_running && self.disks.is_nearly_full(from)).then(find_space).flatten())
-                .or_else(|| (are_all_running && current_cost.load > VoterLoad::default()).then(even_out).flatten())?;
+                .or_else(|| are_all_running.then(improve)?)?;
             Some((
                 current_cost,
                 Reverse(cost(to)),
@@ -538,6 +445,8 @@ fn allocate_joining_replicas(
     disks.iter().map(join).collect()
 }
 
+#[cfg(test)]
+mod large_groups_test;
 #[cfg(test)]
 #[path = "controller_test.rs"]
 mod tests;

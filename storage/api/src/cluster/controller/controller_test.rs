@@ -8,12 +8,12 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Default)]
-struct FakeHealth {
-    down: HashSet<DiskId>,
-    out: HashSet<DiskId>,
-    full: HashSet<DiskId>,
-    lost: HashSet<(GroupId, ReplicaId)>,
-    broken: HashSet<(GroupId, ReplicaId)>,
+pub(super) struct FakeHealth {
+    pub down: HashSet<DiskId>,
+    pub out: HashSet<DiskId>,
+    pub full: HashSet<DiskId>,
+    pub lost: HashSet<(GroupId, ReplicaId)>,
+    pub broken: HashSet<(GroupId, ReplicaId)>,
 }
 
 impl ObservedHealth for FakeHealth {
@@ -39,7 +39,7 @@ impl ObservedHealth for FakeHealth {
 }
 
 /// A cluster whose disks are on the given nodes; every node is a rack of its own. All groups start on the first disk.
-fn cluster_map(nodes: &[u64], groups: u32) -> ClusterMap {
+pub(super) fn cluster_map(nodes: &[u64], groups: u32) -> ClusterMap {
     let entry = |id: u64| NodeEntry { id: NodeId(id), address: format!("{id}"), rack: format!("rack {id}") };
     let distinct: BTreeSet<u64> = nodes.iter().copied().collect();
     ClusterMap {
@@ -59,7 +59,7 @@ fn active_disk(number: u8, node: u64) -> DiskEntry {
 }
 
 /// Applies plans as the group leaders would, until nothing changes.
-fn plan_until_stable(mut map: ClusterMap, health: &FakeHealth) -> ClusterMap {
+pub(super) fn plan_until_stable(mut map: ClusterMap, health: &FakeHealth) -> ClusterMap {
     let mut used: HashSet<(GroupId, ReplicaId)> =
         map.groups.iter().flat_map(|group| group.all_replicas().map(|(replica, _)| (group.id, replica))).collect();
     for _ in 0..100 {
@@ -78,11 +78,11 @@ fn plan_until_stable(mut map: ClusterMap, health: &FakeHealth) -> ClusterMap {
     panic!("the plans never end");
 }
 
-fn voter_disks(map: &ClusterMap, group: GroupId) -> BTreeSet<DiskId> {
+pub(super) fn voter_disks(map: &ClusterMap, group: GroupId) -> BTreeSet<DiskId> {
     map.group(group).unwrap().replicas.iter().map(|(_, disk)| *disk).collect()
 }
 
-fn voter_nodes(map: &ClusterMap, group: GroupId) -> BTreeSet<NodeId> {
+pub(super) fn voter_nodes(map: &ClusterMap, group: GroupId) -> BTreeSet<NodeId> {
     voter_disks(map, group).iter().map(|id| map.disk(*id).unwrap().node).collect()
 }
 
