@@ -289,7 +289,7 @@ impl CopyOperation<'_> {
         object: &DecryptedObject,
         encryption: Option<&ObjectEncryption>,
     ) -> Result<CopyOutcome, S3Error> {
-        let inline_id = ManifestId::random();
+        let inline_id = ManifestId::time_ordered(now_ms());
         let source = &object.record;
         let metadata = self.options.changed_attributes(source);
         let stored_attributes = match encryption {

@@ -4,6 +4,8 @@
 //! so a small range is scanned instead. It also leaves out the blob files, which the groups of a disk share. A group's
 //! part of those follows from samples of its inline bodies.
 
+use std::collections::VecDeque;
+
 use cairn_storage_api::meta::load::GroupSize;
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::ManifestId;
@@ -18,8 +20,12 @@ const ROW_SCAN_BYTES: [u64; 2] = [1 << 20, 2 << 20];
 const INLINE_SCAN_BYTES: [u64; 2] = [64 << 10, 32 << 20];
 /// A scan ends at a longer run of deleted rows.
 const MAX_SKIPPED_ROWS: u64 = 10_000;
-/// The ids of a group's bodies are divided into this many intervals, and the first bodies of each are its sample.
-const SAMPLED_INTERVALS: u128 = 32;
+/// The ids of a group's bodies are halved until an interval has at most this fraction of their table bytes, or two
+/// blocks. The first bodies of each interval are its sample. Intervals of equal length would not do: most ids begin with
+/// their time, but some are random.
+const INTERVAL_DIVISOR: u64 = 32;
+const MIN_INTERVAL_BYTES: u64 = 8 << 10;
+const MAX_HALVINGS: usize = 512;
 const BODIES_PER_SAMPLE: usize = 4;
 /// The bytes of a table file that a body takes besides its value, or in all if the value is in a blob file. This is near
 /// the least, so that the number of blobs is rather overestimated.
@@ -27,7 +33,7 @@ const TABLE_BYTES_PER_BODY: u64 = 24;
 
 impl GroupStore {
     /// Estimates the space that the state takes. Deleted rows count until they are compacted, and unreadable ones may
-    /// be left out. Blocks on the database, for at most a few hundred seeks.
+    /// be left out. Blocks on the database, for about a thousand seeks at most.
     pub fn estimate_size(&self) -> GroupSize {
         let keys = KeyBuilder::new(self.group, *self.generation.read());
         let family_bytes = |cf| estimate_family_bytes(&self.db, keys, cf).unwrap_or(0);
@@ -105,15 +111,22 @@ fn extrapolate_blob_bytes(db: &DB, keys: KeyBuilder) -> Option<u64> {
     let first = parse_id(bodies.key()?)?;
     bodies.seek_to_last();
     let last = parse_id(bodies.key()?)?;
-    let interval_len = last.checked_sub(first)? / SAMPLED_INTERVALS + 1;
-    let start = |number: u128| {
-        keys.inline_body(ManifestId(first.saturating_add(interval_len.saturating_mul(number)).to_be_bytes())).bytes
-    };
+    let key_of = |id: u128| keys.inline_body(ManifestId(id.to_be_bytes())).bytes;
+    let max_interval_bytes = (table_bytes(db, &range)? / INTERVAL_DIVISOR).max(MIN_INTERVAL_BYTES);
+    let mut intervals = VecDeque::new();
+    intervals.push_back(first..last.saturating_add(1));
+    let mut halvings = 0;
     let mut total = 0u64;
-    for number in 0..SAMPLED_INTERVALS {
-        let interval = KeyRange { cf: range.cf, from: start(number), to: start(number + 1) };
+    while let Some(ids) = intervals.pop_front() {
+        let interval = KeyRange { cf: range.cf, from: key_of(ids.start), to: key_of(ids.end) };
         let interval_bytes = table_bytes(db, &interval)?;
         if interval_bytes == 0 {
+            continue;
+        }
+        let middle = ids.start.midpoint(ids.end);
+        if interval_bytes > max_interval_bytes && middle > ids.start && halvings < MAX_HALVINGS {
+            halvings += 1;
+            intervals.extend([ids.start..middle, middle..ids.end]);
             continue;
         }
         let mut sampled_blob_bytes = 0;
@@ -159,6 +172,8 @@ mod tests {
         store_bodies(&tiny, 0, 20_000, 200);
         store_bodies(&mixed, 0, 6_000, 200);
         store_bodies(&mixed, 6_000, 6_000, 1_200);
+        // Like a random id.
+        store_bodies(&mixed, 1 << 47, 1, 10);
         store_bodies(&large, 0, 8_000, 2_000);
         db.flush_cf(&cf_handle(&db, MetaCf::Inline).unwrap()).unwrap();
         store_bodies(&new, 0, 10, 10_000);
