@@ -12,7 +12,7 @@ pub enum MetadataGroupCommand {
     /// Move a group's voters to these disks, and keep them there.
     ///
     /// Name at least one disk for each voter. Disks that would let the group survive fewer failures are refused. While
-    /// a pinned disk is out or draining, its voter moves to another disk.
+    /// a pinned disk is out, draining or full, its voter moves to another disk.
     Pin {
         /// Number of the group, as shown by `cairn status`.
         #[arg(value_name = "GROUP")]

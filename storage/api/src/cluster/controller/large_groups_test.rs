@@ -62,6 +62,25 @@ fn a_pinned_voter_is_replaced_while_its_disk_is_out_and_then_returns() {
 }
 
 #[test]
+fn a_voter_leaves_a_full_pinned_disk_and_stays_away_while_it_is_full() {
+    let map = settle(pin(settle(cluster_map(&[1, 1, 2, 2, 3, 3], 1)), &[1, 3, 5]));
+    let spaces = SpaceByDisk::from_disks(map.disks.iter().zip(0..).map(|(disk, file_system)| {
+        let free = if disk.id == disk_id(3) { 0 } else { 1000 * GIB };
+        let space = DiskSpace { file_system, capacity: 1000 * GIB, free, reserve: GIB, ..DiskSpace::default() };
+        (disk.node, disk.id, space)
+    }));
+    let health = FakeHealth::default();
+    let mut moved = plan_next_map_with_space(&map, &health, &spaces).unwrap();
+    let entry = moved.groups.iter_mut().find(|entry| entry.id == GROUP).unwrap();
+    let learner = entry.joining.pop().unwrap();
+    entry.replicas.iter_mut().find(|(replica, _)| Some(*replica) == learner.replaces).unwrap().1 = learner.disk;
+    assert_eq!(voter_disks(&moved, GROUP), BTreeSet::from([1, 4, 5].map(disk_id)));
+    assert_eq!(obstacle(&moved, &health, &spaces), Some(PinObstacle::TooFull(disk_id(3))));
+    let next = plan_next_map_with_space(&moved, &health, &spaces).unwrap_or(moved);
+    assert!(next.group(GROUP).unwrap().joining.is_empty());
+}
+
+#[test]
 fn an_obstacle_to_a_pin_is_named() {
     let mut map = settle(pin(settle(cluster_map(&[1, 1, 2, 2, 3, 3], 1)), &[1, 3, 5]));
     map.group_layout.large_groups = vec![(GROUP, 100 * GIB)];

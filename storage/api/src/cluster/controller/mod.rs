@@ -15,7 +15,7 @@
 //! voter or learner that has no space for its snapshot moves to a disk that has.
 //!
 //! The voters of a [large group](super::growth) are balanced by size instead of by count, one at a time. Those of a
-//! pinned group stay on its disks, unless the group would be more crowded there, or lack a voter.
+//! pinned group stay on its disks, unless the group would be more crowded there, or lack a voter or space.
 //!
 //! # Invariants
 //! - A voter's health is tracked separately from that of its disk. Settings that decide when data is dropped or moved
@@ -381,7 +381,7 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
                     return follow_pin().or_else(|| is_nearly_full.then(find_space)?);
                 }
                 if self.disks.is_pinned(self.entry.id) {
-                    return is_nearly_full.then(follow_pin)?;
+                    return is_nearly_full.then(|| follow_pin().or_else(find_space))?;
                 }
                 is_nearly_full.then(find_space).flatten().or_else(|| match bytes {
                     0 => (current_cost.load > VoterLoad::default()).then(even_out_counts)?,

@@ -1,9 +1,9 @@
 //! Diagnoses groups that are about to outgrow a disk, and groups that cannot be kept on their pinned disks.
 
-use cairn_storage_base::types::{DiskId, GroupEntry};
+use cairn_storage_base::types::{DiskId, DiskState, GroupEntry};
 
 use super::{ClusterFacts, ClusterProblem};
-use crate::cluster::controller::find_pin_obstacle;
+use crate::cluster::controller::{PinObstacle, find_pin_obstacle};
 use crate::cluster::space::SpaceByDisk;
 
 /// A disk that a group takes less than this fraction of is filled by something else.
@@ -57,11 +57,17 @@ fn diagnose_pin(facts: &ClusterFacts<'_>, entry: &GroupEntry, spaces: &SpaceByDi
     let group = entry.id;
     facts.map().group_layout.pinned_disks_of(group).first()?;
     let obstacle = find_pin_obstacle(facts.map(), entry, facts, spaces)?;
+    let (reason, outlook) = match obstacle {
+        PinObstacle::NotInService(disk) if facts.map().disk(disk).is_none_or(|it| it.state == DiskState::Removed) => {
+            (format!("disk {disk} was removed"), "Choose")
+        }
+        _ => (obstacle.to_string(), "It returns when that changes. Or choose"),
+    };
     Some(ClusterProblem::new(
         "group-off-pin",
-        format!("Metadata group {group} has a voter outside its pinned disks, because {obstacle}."),
+        format!("Metadata group {group} has a voter outside its pinned disks, because {reason}."),
         format!(
-            "It returns when that changes. Or choose other disks with `cairn metadata-group pin {group} DISK...`, or run \
+            "{outlook} other disks with `cairn metadata-group pin {group} DISK...`, or run \
              `cairn metadata-group unpin {group}`."
         ),
     ))
