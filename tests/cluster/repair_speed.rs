@@ -201,22 +201,25 @@ async fn in_full_the_disks_of_other_nodes_distinguish_repair_from_client_reads()
 async fn in_full_a_hard_disk_of_objects_beyond_the_inline_limit_is_rebuilt() {
     const OBJECTS: u64 = 3000;
     const LEN: usize = 10 << 10;
+    let has_all_copies = |status: &serde_json::Value| (0..3).all(|disk| status["disks"][disk]["chunks"] == OBJECTS);
     let mut setup = RepairCluster::start(false).await;
     setup.cluster.try_cli(&["config", "set", "inline-limit", "0"]).await.expect("the limit is set");
-    let s3 = setup.cluster.s3();
     setup.cluster.wait_for_status(TIMEOUT, |status| status["groups"][1]["at_inline_limit"] == true).await;
+    // A running gateway gets the new map up to a second later.
+    setup.cluster.restart_gateway().await;
+    let s3 = setup.cluster.s3();
     let volumes = setup.mount_segment_volumes();
     let put = async |key: u64| s3.put(BUCKET, &key.to_string(), seeded_body(key, LEN)).await;
     futures::stream::iter(0..OBJECTS).for_each_concurrent(32, put).await;
     setup.cluster.wait_until_healthy(TIMEOUT).await;
-    assert_eq!(setup.cluster.chunk_counts().await, [OBJECTS; 3]);
+    setup.cluster.wait_for_status(TIMEOUT, has_all_copies).await;
 
     let _volumes = setup.restart_on_hard_disks_with_one_emptied(volumes, 1).await;
     let from = setup.wait_until_rebuilt(1.0, TIMEOUT).await;
     let to = setup.wait_until_rebuilt(0.95 * (OBJECTS * LEN as u64) as f64, TIMEOUT).await;
     println!("{:.0} chunks of 10 KiB a second", (to.1 - from.1) / LEN as f64 / (to.0 - from.0).as_secs_f64());
     setup.cluster.wait_until_healthy(TIMEOUT).await;
-    assert_eq!(setup.cluster.chunk_counts().await, [OBJECTS; 3]);
+    setup.cluster.wait_for_status(TIMEOUT, has_all_copies).await;
     setup.cluster.try_cli(&["fsck", "--verify"]).await.expect("every copy is intact");
 }
 

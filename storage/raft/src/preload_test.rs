@@ -17,7 +17,9 @@ fn cold_store() -> (GroupStore, SyntheticLoad) {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_env(&rocksdb::Env::mem_env().unwrap());
-    let families = cairn_storage_meta::column_families(&Cache::new_lru_cache(64 << 20));
+    let mut families = cairn_storage_meta::column_families(&Cache::new_lru_cache(64 << 20));
+    // A compaction would replace the table files whose blocks were preloaded.
+    families.iter_mut().for_each(|(_, options)| options.set_disable_auto_compactions(true));
     let names: Vec<_> = families.iter().map(|(name, _)| *name).collect();
     let db = Arc::new(DB::open_cf_with_opts(&options, "/cold", families).unwrap());
     let store = GroupStore::open(db.clone(), GroupId(1)).unwrap();
