@@ -102,9 +102,7 @@ fn check_new_name_and_policy(deleted: &AuthorizedDeletedBucket, name: &str) -> R
     if name == old {
         return Ok(());
     }
-    if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
-    }
+    bucket_name::validate(name)?;
     let Some(policy) = find_setting(deleted, BucketSetting::Policy) else { return Ok(()) };
     let renamed = Policy::parse(&rename_bucket_in_policy(policy, old, name), PolicyKind::Bucket);
     renamed.and_then(|policy| policy.validate_for_bucket(name)).map_err(|error| {

@@ -8,27 +8,46 @@ use cairn_storage_api::meta::history::{self, HistoryPoint};
 use cairn_storage_base::types::UnixMillis;
 use time::{Date, Month};
 
+use crate::error::{Code, S3Error};
+
 /// Separates the bucket from the moment in the name of a view. No bucket's name contains an underscore.
 const VIEW_SEPARATOR: &str = "_at_";
 
 const RESERVED_PREFIXES: &[&str] = &["xn--", "sthree-", "amzn-s3-demo-"];
 const RESERVED_SUFFIXES: &[&str] = &["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
-/// Whether a new bucket may have this name: 3 to 63 letters, digits, dots and hyphens, in lower case; each label
-/// between dots starts and ends with a letter or a digit; it is no IP address and has no reserved prefix or suffix.
+/// Whether a new bucket may have this name.
 pub fn is_valid(name: &str) -> bool {
-    let label_is_valid = |label: &str| {
-        let bytes = label.as_bytes();
-        let alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-        bytes.first().is_some_and(alphanumeric)
-            && bytes.last().is_some_and(alphanumeric)
-            && bytes.iter().all(|byte| alphanumeric(byte) || *byte == b'-')
-    };
-    (3..=63).contains(&name.len())
-        && name.split('.').all(label_is_valid)
-        && name.parse::<Ipv4Addr>().is_err()
-        && !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        && !RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    find_broken_rule(name).is_none()
+}
+
+/// Checks the name of a new bucket.
+///
+/// # Errors
+/// `InvalidBucketName`, whose message adds the broken rule to S3's.
+pub fn validate(name: &str) -> Result<(), S3Error> {
+    let Some(rule) = find_broken_rule(name) else { return Ok(()) };
+    let message = format!("{} A bucket name {rule}.", S3Error::new(Code::InvalidBucketName).message());
+    Err(S3Error::with_message(Code::InvalidBucketName, message).with_detail("BucketName", name))
+}
+
+fn find_broken_rule(name: &str) -> Option<&'static str> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-".contains(&byte);
+    if !name.bytes().all(is_allowed) {
+        Some("may contain only lowercase letters, digits, dots and hyphens")
+    } else if !(3..=63).contains(&name.len()) {
+        Some("must have 3 to 63 characters")
+    } else if name.split('.').any(|label| label.is_empty() || label.starts_with('-') || label.ends_with('-')) {
+        Some("must have a letter or digit at both ends, and on both sides of each dot")
+    } else if name.parse::<Ipv4Addr>().is_ok() {
+        Some("must not be an IP address")
+    } else if RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        Some("must not begin with xn--, sthree- or amzn-s3-demo-")
+    } else if RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
+        Some("must not end with -s3alias, --ol-s3, .mrap, --x-s3 or --table-s3")
+    } else {
+        None
+    }
 }
 
 /// Returns the name of the read-only bucket that shows `bucket` at a snapshot or a time.

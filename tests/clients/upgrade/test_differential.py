@@ -55,6 +55,8 @@ EMPTY_NEXT_MARKERS = "<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextU
 # Text that responses have gained, by the phrase of the changelog about it.
 ADDED_TEXT = {
     "own-buckets": re.compile(r'own-buckets, |,"own_buckets":true'),
+    "inline-limit": re.compile(r'inline-limit, |,"inline_limit":"auto"'),
+    "InvalidBucketName": re.compile(r"(?<=is not valid\.) A bucket name [^<\"]+"),
     "S3 Users": re.compile(r" For an LDAP or OpenID Connect group of this name, name the policy [^ ]+\."),
 }
 

@@ -47,9 +47,7 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
     let NamedPoint { name, at: point } = input::read_json_body(gateway, &mut request, r#"{"name", "at"}"#).await?;
     request.trail.record_subject(AuditSubject::Bucket, &name);
     let point = input::parse_and_audit_history_point(&request, "at", point.as_deref().unwrap_or("now"))?;
-    if !bucket_name::is_valid(&name) {
-        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
-    }
+    bucket_name::validate(&name)?;
     let source = history::authorize_history_action(
         gateway,
         &request,

@@ -26,9 +26,7 @@ use super::free_name_if_deleting;
 const MAX_ATTEMPTS: usize = 4;
 
 pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRequest) -> HandlerResult {
-    if !bucket_name::is_valid(&request.bucket) {
-        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", request.bucket));
-    }
+    bucket_name::validate(&request.bucket)?;
     let ignores_acl = |ownership, acl: &acl::RequestedAcl| gateway.ignores_acl(ownership, acl);
     let mut requested =
         RequestedBucket::from_headers(&request.headers, gateway.settings().object_ownership, ignores_acl)?;

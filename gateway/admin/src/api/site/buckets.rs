@@ -208,9 +208,7 @@ pub(super) async fn create_or_update_bucket_from_copy(
     name: &str,
     copy: BucketCopy,
 ) -> Result<(), S3Error> {
-    if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
-    }
+    bucket_name::validate(name)?;
     let client = gateway.client(pass);
     let owner = user_id_by_name(users, &copy.owner).ok_or(Code::NoSuchUser)?;
     let mut values = SettingValues::new();

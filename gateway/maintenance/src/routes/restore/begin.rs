@@ -26,9 +26,7 @@ pub async fn begin_or_resume_bucket_restore(
     root: UserId,
     request: BeginRestoreRequest,
 ) -> Result<BeginRestoreResponse, S3Error> {
-    if !bucket_name::is_valid(name) {
-        return Err(S3Error::new(Code::InvalidBucketName).with_detail("BucketName", name));
-    }
+    bucket_name::validate(name)?;
     if request.source.len() > MAX_SOURCE_LEN {
         return Err(S3Error::with_message(Code::InvalidArgument, "The description of the source is too long."));
     }
