@@ -34,8 +34,20 @@ fn read_kms_key_file(path: &Path) -> Result<KmsKeys> {
         // Comments become empty lines, so that errors keep their line numbers.
         let text = file.decode_text()?;
         let lines: Vec<_> = text.lines().map(|line| if is_comment(line.trim()) { "" } else { line }).collect();
-        return Ok(KmsKeys::parse(&lines.join("\n"))?);
+        let keys = KmsKeys::parse(&lines.join("\n"))?;
+        ensure!(
+            keys.default_key_name().is_some(),
+            "{} has no key; restore its NAME:KEY lines, or remove the setting if no object was encrypted with them",
+            path.display()
+        );
+        return Ok(keys);
     };
+    ensure!(
+        raw.contains('\n') || !raw.trim().contains('\r'),
+        "the lines of {} end with a carriage return (CR) alone, so they would be read as one key; save the file with \
+         LF line ends. Only if objects were encrypted while it had these line ends, append one LF instead",
+        path.display()
+    );
     if !file.decode_text().is_ok_and(|text| content_lines(&text).eq(content_lines(raw))) {
         tracing::warn!(
             path = %path.display(),
