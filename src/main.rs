@@ -9,6 +9,7 @@ mod directories;
 mod help;
 mod image;
 mod invocation;
+mod line_ends;
 mod logging;
 mod memory;
 #[cfg(target_env = "gnu")]
@@ -52,6 +53,9 @@ fn main() {
     cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::load_profile_keys);
     let status = run(help::parse_arguments_or_exit()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
+        if let Some(note) = line_ends::describe_variables_with_carriage_return() {
+            errln!("{note}");
+        }
         1
     });
     shutdown::flush_and_exit(status)

@@ -12,6 +12,10 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
         "Start a temporary server on a free port, for a test",
         "cairn server --ephemeral --listen 127.0.0.1:0 --bucket test --ready-file cairn.json",
     ),
+    (
+        "Start one of three nodes; all need the same CAIRN_CLUSTER_SECRET and root keys",
+        "cairn server /srv/disk1 --rpc 10.0.0.1:9001 --join 10.0.0.2:9001,10.0.0.3:9001 --bootstrap-expect 3",
+    ),
     ("Read the settings from a file", "cairn server /srv/disk1 --config /etc/cairn/cairn.toml"),
     ("Start the first node of a cluster", "cairn storage /srv/disk1 /srv/disk2 --rpc 10.0.0.1:9001"),
     ("Add a node", "cairn storage /srv/disk1 /srv/disk2 --rpc 10.0.0.2:9001 --join 10.0.0.1:9001"),
@@ -79,6 +83,7 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Create a policy from a file", "cairn policy set uploads uploads.json"),
     ("Attach a policy to a group", "cairn policy attach uploads --group editors"),
     ("Give an application a key for one bucket", "cairn key create --app gallery --bucket photos"),
+    ("Give it one folder, for 30 days", "cairn key create --app scanner --bucket docs --prefix inbox --expires 30d"),
     ("Create an access key that a policy restricts", "cairn key add alice --description backups --policy backups.json"),
     ("Let a user read a folder", "cairn grant alice read 's3://photos/2025/*'"),
     ("Compress a bucket's new objects", "cairn bucket set logs --compression zstd"),

@@ -99,7 +99,7 @@ fn only_the_general_settings_of_a_role_have_no_heading() {
         let settings = root.find_subcommand(role).unwrap().get_arguments();
         let general: Vec<_> =
             settings.filter(|it| it.get_help_heading().is_none()).filter_map(clap::Arg::get_long).collect();
-        assert_eq!(general, ["config", "log-format", "memory", "metrics", "lifecycle-day"], "{role}");
+        assert_eq!(general, ["config", "log-format", "memory", "metrics", "lifecycle-day", "help-all"], "{role}");
     }
 }
 

@@ -1,15 +1,20 @@
-//! The parts of the help that clap does not derive: command groups, examples, and environment variables that have no
-//! flag.
+//! The parts of the help that clap does not derive: command groups, examples, environment variables that have no
+//! flag, short help for the servers, and responses to guessed commands.
 
+mod essentials;
 mod examples;
 mod groups;
+mod guesses;
 
+use std::ffi::OsString;
+
+use cairn_cli_common::{alias, errln, outln, shutdown};
 use clap::builder::Styles;
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory, FromArgMatches};
 
 use crate::arguments::CliArgs;
-use crate::invocation;
+use crate::{invocation, line_ends};
 
 /// Environment variables with the secrets that a process needs to start, as (variable, description, commands that read
 /// it). They have no flag, so clap omits them.
@@ -21,7 +26,8 @@ const SECRET_VARIABLE_HELP: &[(&str, &str, &[&str])] = &[
 
 /// Returns the definition of the command line with its complete help.
 pub fn build_command() -> Command {
-    let command = CliArgs::command().mut_subcommands(|command| with_help_sections(command, "cairn"));
+    let command = CliArgs::command()
+        .mut_subcommands(|command| with_help_sections(essentials::with_full_help_flag(command), "cairn"));
     let template = groups::help_template(&command);
     command.help_template(template)
 }
@@ -37,16 +43,45 @@ pub fn parse_arguments_or_exit() -> CliArgs {
             words.splice(2..2, invocation::minio_volumes().into_iter().map(Into::into));
             command.try_get_matches_from_mut(&words)
         }
+        Err(error) => guesses::insert_alias_flag(&words, &error, |name| alias::load_by_name(name).is_ok())
+            .and_then(|words| command.try_get_matches_from_mut(words).ok())
+            .ok_or(error),
         parsed => parsed,
     };
-    let matches = matches.unwrap_or_else(|error| error.exit());
+    let matches = matches.unwrap_or_else(|error| print_help_or_error_and_exit(&words, &error));
     CliArgs::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
 }
 
-/// Appends variables and examples to the help of `command` and its subcommands. `parent` is a path such as `cairn key`.
+fn print_help_or_error_and_exit(words: &[OsString], error: &clap::Error) -> ! {
+    let wants_full_help = words.contains(&format!("--{}", essentials::FULL_HELP_FLAG).into());
+    let short_help = || essentials::render_short_help(&build_command(), words.get(1)?.to_str()?);
+    match error.kind() {
+        ErrorKind::DisplayHelp if !wants_full_help => {
+            if let Some(text) = short_help() {
+                outln!("{}", text.to_string().trim_end());
+                shutdown::flush_and_exit(0)
+            }
+        }
+        ErrorKind::InvalidSubcommand => {
+            if let Some(replacement) = guesses::find_replacement(words) {
+                clap::Error::raw(error.kind(), format!("there is no such command; use `{replacement}`\n")).exit()
+            }
+        }
+        ErrorKind::ValueValidation | ErrorKind::InvalidValue => {
+            if let Some(note) = line_ends::describe_variables_with_carriage_return() {
+                errln!("{note}");
+            }
+        }
+        _ => {}
+    }
+    error.exit()
+}
+
+/// Adds synonyms, variables and examples to `command` and its subcommands. `parent` is a path such as `cairn key`.
 fn with_help_sections(command: Command, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name());
-    let command = command.mut_subcommands(|command| with_help_sections(command, &path));
+    let command =
+        guesses::with_subcommand_synonyms(command).mut_subcommands(|command| with_help_sections(command, &path));
     let styles = command.get_styles();
     let sections = [
         format_section(styles, "Environment", &variable_help_lines(&path)),

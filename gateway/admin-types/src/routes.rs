@@ -196,7 +196,8 @@ routes! {
     put_inline(holders, name, policy) <= RawBody => () = PUT "admin/v1/{holders}/{name}/inline/{policy}", "AttachUserOrGroupPolicy";
     /// Remove an inline policy.
     remove_inline(holders, name, policy) => () = DELETE "admin/v1/{holders}/{name}/inline/{policy}", "AttachUserOrGroupPolicy";
-    /// Evaluate an S3 action on `resource` (`BUCKET[/KEY]` or an ARN) for `user`, or for an anonymous caller with `*`.
+    /// Evaluate an S3 action on `resource` (`BUCKET[/KEY]` or an ARN) for `user`: a user's name, an access key, or `*` for
+    /// an anonymous caller.
     /// Conditions see only the address `from` and the current time, and TLS counts as absent.
     access() ["action", "from", "resource", "user"] => iam::AccessExplanation = GET "admin/v1/access", "ExplainAccess";
 

@@ -302,9 +302,7 @@ impl fmt::Display for DecisionReason<'_> {
                 f.write_str("a policy or a grant could allow it for some keys, and each key is authorized separately")
             }
             Self::Nothing => f.write_str("nothing allows it"),
-            Self::Narrowed(layer) => {
-                write!(f, "the policy that narrows the caller's rights ({}) does not allow it", layer + 1)
-            }
+            Self::Narrowed(_) => f.write_str("the policy of the access key or session does not allow it"),
             Self::OwnAccount => f.write_str("no policy of the caller's own account allows it"),
             Self::OtherAccount => f.write_str("the account that owns the bucket does not allow it"),
         }
@@ -316,7 +314,7 @@ impl fmt::Display for PolicySource {
         match self {
             Self::User(index) => write!(f, "policy {} of the user", index + 1),
             Self::Group(index) => write!(f, "policy {} of the groups", index + 1),
-            Self::Narrowing { layer, policy } => write!(f, "narrowing policy {}.{}", layer + 1, policy + 1),
+            Self::Narrowing { policy, .. } => write!(f, "policy {} of the access key or session", policy + 1),
             Self::Bucket => f.write_str("the bucket's policy"),
         }
     }

@@ -198,9 +198,12 @@ fn a_decision_reports_its_reason() {
         (DecisionCase { acl: true, ..SILENT_CASE }, "an ACL grants it"),
         (
             DecisionCase { user: Allow, layers: &[&[Allow], &[Silence]], ..SILENT_CASE },
-            "the policy that narrows the caller's rights (2) does not allow it",
+            "the policy of the access key or session does not allow it",
         ),
-        (DecisionCase { layers: &[&[Silence, Deny]], ..SILENT_CASE }, "statement 1 of narrowing policy 1.2 denies it"),
+        (
+            DecisionCase { layers: &[&[Silence, Deny]], ..SILENT_CASE },
+            "statement 1 of policy 2 of the access key or session denies it",
+        ),
         (
             DecisionCase { caller_name: "ben@444455556666", bucket: BucketPolicyCase::Everyone, ..SILENT_CASE },
             "no policy of the caller's own account allows it",

@@ -215,6 +215,19 @@ def test_a_user_sees_and_does_what_policies_allow_and_no_more(chromium, store):
 
 
 @pytest.mark.full
+def test_root_gives_an_application_one_folder(page, store, tmp_path):
+    follow(page, "My keys")
+    unfold(page, "New access key")
+    page.get_by_label("Read, write and delete").check()
+    press(page, "Create access key", description="scanner", others="photos", folder="<b>in")
+    keys = Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))
+    store.client(keys).put_object(Bucket="photos", Key="<b>in/scan.pdf")
+    assert "scan.pdf" in paste(page.get_by_label("aws", exact=True).input_value(), tmp_path)
+    with pytest.raises(Exception, match="AccessDenied"):
+        store.client(keys).put_object(Bucket="photos", Key="scan.pdf")
+
+
+@pytest.mark.full
 def test_root_gives_an_application_its_own_user_and_settings_that_work(page, store, tmp_path):
     def create():
         unfold(page, "New access key")

@@ -1,5 +1,5 @@
 //! Explains an authorization decision. The action is evaluated like a request, with the current settings, and a user as
-//! if signing with an unrestricted access key.
+//! if signing with an unrestricted access key. An access key is evaluated with its own policy too.
 
 use std::net::IpAddr;
 
@@ -7,6 +7,7 @@ use cairn_gateway_admin_types::identities::AccessExplanation;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::users::AccessKeyProblem;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::params::RequestParams;
 
@@ -39,9 +40,18 @@ pub async fn explain_access(gateway: &Gateway, query: &RequestParams) -> Result<
         name => {
             // Refresh the user cache, so that all earlier changes are visible.
             gateway.refresh_users().await;
-            let (caller, is_disabled) = gateway.find_user_with_disabled_flag(name).await?.ok_or(Code::NoSuchUser)?;
-            if is_disabled {
-                return Ok(decision(false, "the user is disabled".to_owned(), None));
+            let (caller, problem) = match gateway.find_user_with_disabled_flag(name).await? {
+                Some((caller, is_disabled)) => (caller, is_disabled.then_some(AccessKeyProblem::UserDisabled)),
+                None => gateway.users().key_status(name).map(|key| (key.owner, key.problem)).ok_or(Code::NoSuchUser)?,
+            };
+            let because = match problem {
+                None => None,
+                Some(AccessKeyProblem::UserDisabled) => Some("the user is disabled"),
+                Some(AccessKeyProblem::Disabled) => Some("the access key is disabled"),
+                Some(AccessKeyProblem::Expired) => Some("the access key has expired"),
+            };
+            if let Some(because) = because {
+                return Ok(decision(false, because.to_owned(), None));
             }
             caller
         }

@@ -295,6 +295,8 @@ fn render_groups(status: &HealthReport) -> Markup {
                         span.badge.fair[up < voters.len()] { (up) " / " (voters.len()) }
                         @if group.changing { " " span.badge.fair { (t("moving")) } }
                         @for ended in &group.ended { p.hint { (ended.why) } }
+                        @if !group.pinned_disks.is_empty() { p.hint { (t("Pinned to chosen disks")) } }
+                        @if group.at_inline_limit { p.hint { (t("At its inline limit: new objects over 1 KiB are stored as chunks")) } }
                     }
                     @for count in [group.buckets, group.objects] { td.number.wide { (count.map(format_number).unwrap_or_default()) } }
                     td.number.wide { (group.metadata_bytes.map(format_size).unwrap_or_default()) }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::S3Call;
-use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
+use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope, ScopeFolder};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::RequestParams;
@@ -63,6 +63,7 @@ pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rej
                         label.check { input type="checkbox" name="bucket" value=(name) checked[selected_buckets(draft).any(|checked_name| checked_name == name)]; (name) }
                     } }
                     label { (t("Other buckets, separated by commas")) input name="others" autocapitalize="none" spellcheck="false" value=[draft.get("others")]; }
+                    label { (t("Only this folder (optional)")) input name="folder" autocapitalize="none" spellcheck="false" value=[draft.get("folder")]; }
                 }
                 @if !is_root { p.hint { (t("A key never has more permissions than its user.")) } }
                 button.main name="do" value="key" { (t("Create access key")) }
@@ -92,11 +93,22 @@ pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketSc
     }
     let invalid = |message: &'static str| S3Error::with_message(Code::InvalidArgument, message);
     match (field("access"), buckets.is_empty()) {
-        ("" | "all", true) => Ok(None),
+        ("" | "all", true) if field("folder").is_empty() => Ok(None),
         (access @ ("read" | "write"), false) => Ok(Some(BucketScope { buckets, may_write: access == "write" })),
         (_, true) => Err(invalid(t("Choose at least one bucket."))),
         (_, false) => Err(invalid(t("To restrict the key to these buckets, choose read or write access."))),
     }
+}
+
+/// Returns the folder to which the posted form limits the key, if any.
+///
+/// # Errors
+/// `InvalidArgument` if a policy cannot name that folder.
+pub(super) fn parse_folder(form: &RequestParams) -> Result<Option<ScopeFolder>, S3Error> {
+    let text = form.get("folder").map(str::trim).filter(|text| !text.is_empty());
+    text.map(ScopeFolder::parse).transpose().map_err(|_| {
+        S3Error::with_message(Code::InvalidArgument, t("Enter a folder of up to 256 bytes, without *, ? or $."))
+    })
 }
 
 /// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
@@ -110,11 +122,12 @@ pub(super) async fn create_key_or_application(
     let expiry = format!("{until}T23:59:59Z");
     let mut key = vec![("Description", name)];
     key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
+    let folder = parse_folder(&request.form)?;
     let policy = match parse_bucket_scope(&request.form)? {
         Some(scope) if shows_root_keys(request) => {
-            return Box::pin(create_application_user_with_key(request, name, &scope, &key)).await;
+            return Box::pin(create_application_user_with_key(request, name, &scope, folder.as_ref(), &key)).await;
         }
-        scope => scope.as_ref().map(BucketScope::key_policy),
+        scope => scope.map(|scope| scope.key_policy_within(folder.as_ref())),
     };
     key.extend(policy.as_deref().map(|policy| ("PolicyDocument", policy)));
     request.call_iam("CreateAccessKey", &[user, &key].concat()).await
@@ -125,6 +138,7 @@ async fn create_application_user_with_key(
     request: &ConsoleRequest,
     name: &str,
     scope: &BucketScope,
+    folder: Option<&ScopeFolder>,
     key: &[(&str, &str)],
 ) -> Result<XmlElement, S3Error> {
     if name.is_empty() {
@@ -153,7 +167,9 @@ async fn create_application_user_with_key(
         _ => error,
     })?;
     let steps = async {
-        request.call_iam("PutUserPolicy", &[user, policy, ("PolicyDocument", &scope.user_policy())]).await?;
+        request
+            .call_iam("PutUserPolicy", &[user, policy, ("PolicyDocument", &scope.user_policy_within(folder))])
+            .await?;
         request.call_iam("CreateAccessKey", &[key, &[user]].concat()).await
     };
     let created = steps.await;

@@ -1,6 +1,7 @@
 //! Access key management, for a given user and for the logged-in user.
 
 use cairn_gateway_admin_types::client_settings::ClientSettings;
+use cairn_gateway_policy::bucket_scope::ScopeFolder;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{XmlElement, format_iso_8601};
 use cairn_storage_base::types::now_ms;
@@ -103,6 +104,7 @@ fn render_new_key(request: &ConsoleRequest, key: &XmlElement) -> Markup {
     let endpoint = request.s3_url();
     let user = key.child_text("UserName");
     let scope = key_form::parse_bucket_scope(&request.form).ok().flatten();
+    let folder = key_form::parse_folder(&request.form).ok().flatten();
     let settings = ClientSettings {
         endpoint: &endpoint,
         region: &request.gateway.settings().region,
@@ -132,7 +134,7 @@ fn render_new_key(request: &ConsoleRequest, key: &XmlElement) -> Markup {
         section.card.quick-start {
             h2 { (t("Settings for clients")) }
             p.hint { (t("Paste one of these into bash or zsh. Each contains the secret key.")) }
-            @for (client, commands) in settings.setup_commands() { (quick_start::render_command_block(&format!("settings-{client}"), client, &commands)) }
+            @for (client, commands) in settings.setup_commands_within(folder.as_ref().map(ScopeFolder::as_str)) { (quick_start::render_command_block(&format!("settings-{client}"), client, &commands)) }
             @if endpoint.starts_with("https:") {
                 p.hint { (t("If the server's certificate is self-signed, each client needs a copy of it.")) }
             }

@@ -13,9 +13,9 @@ pub use crate::fsck::run_fsck;
 
 #[derive(Debug, Subcommand)]
 pub enum ExplainCommand {
-    /// Show whether a user may perform an action, and which policy statement decides it.
+    /// Show whether a user or an access key may perform an action, and which policy statement decides it.
     Access {
-        /// User name, or `*` for anonymous requests.
+        /// User name, access key, or `*` for anonymous requests. Only an access key is checked against its own policy.
         user: String,
         /// S3 action, as written in a policy.
         #[arg(value_name = "s3:ACTION")]
@@ -95,7 +95,14 @@ async fn explain_access_unboxed(args: &ExplainCommand) -> Result<()> {
         let statement = decision.statement.as_ref().map(|statement| format!("{statement}\n")).unwrap_or_default();
         format!("{}: {}\n{statement}", if decision.allowed { "allowed" } else { "denied" }, decision.because)
     });
-    response.await?;
+    // This fails for an access key, and for a caller who may not see the user.
+    if response.await?.allowed
+        && let Ok(details) = endpoint.call(routes::user(user)).await
+    {
+        for key in details.keys.iter().filter(|key| key.policy.is_some()) {
+            errln!("Note: the key {} has its own policy. To check it, pass it in place of the user.", key.access_key);
+        }
+    }
     // Not an error, because a newer server may know more actions.
     if !cairn_gateway_policy::is_s3_action(action) {
         errln!("Warning: {action} is not a known policy action, so no request needs it. Check its name.");

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::time_argument::parse_future_time;
 use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::escape_for_terminal};
 use cairn_gateway_admin_types::identities::{self, GrantRight, NewGrant};
 use cairn_gateway_admin_types::routes;
@@ -26,8 +27,8 @@ pub struct GrantArgs {
     /// Object to grant access to. A key that ends with `*` matches all keys with that prefix.
     #[arg(value_name = "s3://BUCKET/KEY")]
     pub object: String,
-    /// Time at which the grant expires (UTC).
-    #[arg(long, value_name = "YYYY-MM-DD[Thh:mm:ssZ]", value_parser = parse_date_or_time)]
+    /// When the grant expires: a duration such as 30d, a date such as 2030-01-31 (its start in UTC), or a time.
+    #[arg(long, value_name = "TIME", value_parser = parse_future_time)]
     pub until: Option<humantime::Timestamp>,
     #[command(flatten)]
     pub endpoint: AdminEndpoint,
@@ -55,11 +56,6 @@ pub struct ListGrantsArgs {
     pub user: Option<String>,
     #[command(flatten)]
     pub endpoint: AdminEndpoint,
-}
-
-/// Parses a UTC timestamp. A date alone means midnight at the start of that day.
-fn parse_date_or_time(text: &str) -> Result<humantime::Timestamp, humantime::TimestampError> {
-    text.parse().or_else(|error| format!("{text}T00:00:00Z").parse().map_err(|_| error))
 }
 
 /// Runs `cairn grant`.

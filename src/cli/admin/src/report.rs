@@ -57,6 +57,7 @@ fn render_heading(status: &HealthReport) -> String {
     let health = if std::io::stdout().is_terminal() { format!("\x1b[{color}m{name}\x1b[0m") } else { name.to_owned() };
     let protection = match status.scheme() {
         Some(scheme) => format!("erasure coding {scheme}, and {copies} copies of each short chunk"),
+        None if copies == 1 => "1 copy of each chunk".to_owned(),
         None => format!("{copies} copies of each chunk"),
     };
     // Older releases report no tolerance.

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
+use cairn_cli_common::period;
+use cairn_cli_common::time_argument::{parse_age, parse_past_time};
 use clap::{Args, Subcommand, ValueHint};
 use humantime::Duration;
 
@@ -82,6 +84,7 @@ pub enum ClientCommand {
     /// Restore removed or overwritten objects from versions, snapshots or the history window.
     ///
     /// With versioning, this removes the delete markers or copies the previous version on top, so it destroys no data.
+    /// It always needs s3:GetBucketVersioning, besides the permissions for those changes.
     ///
     /// Without such a version, it restores the newest earlier state in history, and takes a snapshot before overwriting.
     /// That needs s3:ListSnapshots and the permissions of a rewind.
@@ -175,11 +178,11 @@ pub struct PatternArgs {
 
 #[derive(Debug, Args)]
 pub struct AgeAndSizeBounds {
-    /// Select only entries last modified longer ago than this, such as 30d.
-    #[arg(long, value_name = "TIME")]
+    /// Select only entries last modified longer ago than this, such as 30d, or before a date or time.
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
     pub older_than: Option<Duration>,
-    /// Select only entries modified within this time.
-    #[arg(long, value_name = "TIME")]
+    /// Select only entries modified within this time, or after a date or time.
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
     pub newer_than: Option<Duration>,
     /// Select only objects larger than this, such as 1GiB.
     #[arg(long, value_name = "SIZE")]
@@ -405,7 +408,8 @@ pub struct StatArgs {
 
 #[derive(Debug, Args)]
 pub struct DuArgs {
-    /// s3://BUCKET/FOLDER, ALIAS/BUCKET/FOLDER or a directory.
+    /// s3://BUCKET/FOLDER, ALIAS/BUCKET/FOLDER or a directory. s3:// shows every bucket.
+    #[arg(default_value = "s3://")]
     pub path: String,
     /// Show a total for each folder down to this depth.
     #[arg(long, short, value_name = "N", default_value_t = 0)]
@@ -462,10 +466,10 @@ pub struct UndoArgs {
     #[arg(long, short)]
     pub recursive: bool,
     /// Undo only changes made within this time, such as 10m.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
     pub newer_than: Option<Duration>,
-    /// Undo only changes made at or after this time in UTC.
-    #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ", conflicts_with = "newer_than")]
+    /// Undo only changes made at or after this date or time, such as 2030-01-31T10:15:00Z.
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time, conflicts_with = "newer_than")]
     pub since: Option<humantime::Timestamp>,
 }
 
@@ -519,7 +523,10 @@ pub enum AliasCommand {
 }
 
 fn parse_removal_age(text: &str) -> Result<Duration, String> {
-    cairn_cli_common::period::parse(text).map(Duration::from)
+    if period::has_ambiguous_m_unit(text) {
+        period::parse(text.trim_end_matches(" ago"))?;
+    }
+    parse_age(text)
 }
 
 fn parse_part_size(text: &str) -> Result<u64, String> {

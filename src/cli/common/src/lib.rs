@@ -21,4 +21,5 @@ pub mod shutdown;
 pub mod sort;
 pub mod store;
 pub mod terminal;
+pub mod time_argument;
 mod variables;

@@ -96,6 +96,45 @@ def test_an_application_is_confined_even_in_a_bucket_that_it_recreates(root, cai
         s3.list_objects_v2(Bucket=name)
 
 
+def test_a_key_for_a_folder_works_there_and_nowhere_else(root, cairn, name, tmp_path):
+    root.client().put_object(Bucket=name, Key="in box2/secret")
+    output = cairn("key", "create", "--app", name, "--bucket", name, "--prefix", "in box").stdout
+    copy_with_default_rclone(root.url, printed_keys(output), f"{name}/'in box'", tmp_path)
+    for commands in settings(output).values():
+        assert "copied.txt" in paste(commands, tmp_path)
+    s3, at = root.client(printed_keys(output)), {"Bucket": name, "Key": "in box/copied.txt"}
+    s3.put_object_annotation(**at, AnnotationName="note", AnnotationPayload=b"text")
+    assert s3.list_object_annotations(**at)["Annotations"]
+    for call in [s3.get_object, s3.put_object, s3.delete_object]:
+        with error("AccessDenied", 403):
+            call(Bucket=name, Key="in box2/secret")
+    with error("AccessDenied", 403):
+        s3.list_multipart_uploads(Bucket=name)
+    for call in [s3.list_objects_v2, s3.list_object_versions]:
+        call(Bucket=name, Prefix="in box/")
+        for prefix in [{}, {"Prefix": "in box"}]:
+            with error("AccessDenied", 403):
+                call(Bucket=name, **prefix)
+    assert "cannot contain" in cairn("key", "create", "--app", "a", "--bucket", name, "--prefix", "a*", ok=False).stderr
+
+
+def test_an_access_key_is_explained_with_its_own_policy(cairn, name, tmp_path):
+    cairn("key", "create", "--app", name, "--bucket", name)
+    statement = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}
+    (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    key = json.loads(cairn("key", "add", name, "--policy", tmp_path / "policy", "--json").stdout)["access_key"]
+
+    def explain(who, action):
+        return cairn("explain", "access", who, action, f"{name}/a")
+
+    of_user = explain(name, "s3:PutObject")
+    assert of_user.stdout.startswith("allowed") and f"the key {key} has its own policy" in of_user.stderr
+    assert explain(key, "s3:PutObject").stdout.startswith("denied: the policy of the access key")
+    assert explain(key, "s3:GetObject").stdout.startswith("allowed")
+    cairn("key", "disable", key)
+    assert explain(key, "s3:GetObject").stdout == "denied: the access key is disabled\n"
+
+
 def test_a_mistake_creates_nothing_and_a_second_run_widens_nothing(root, cairn, name):
     for flags, problem in [
         (["--bucket", f"{name}-typo"], "does not exist"),

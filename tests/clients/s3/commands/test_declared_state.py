@@ -494,6 +494,7 @@ def test_an_export_changes_nothing_here_and_recreates_the_state_elsewhere(tmp_pa
     (tmp_path / "state.toml").write_text(EXAMPLE)
     file = tmp_path / "export.toml"
     with server(tmp_path, "--apply", tmp_path / "state.toml") as source:
+        application = json.loads(cairn(source, "key", "create", "--app", "gallery", "--bucket", "photos", "--json"))
         exported = cairn(source, "export")
         assert json.loads(cairn(source, "export", "--json"))["buckets"]["photos"]["quota"] == "100GiB"
         manual = json.loads(cairn(source, "user", "add", "manual", "--json"))
@@ -507,8 +508,13 @@ def test_an_export_changes_nothing_here_and_recreates_the_state_elsewhere(tmp_pa
         assert f"# Not exported: {omitted}" in file.read_text()
     assert not any(secret in file.read_text() for secret in (SECRET, ROOT.secret_key, manual["secret_key"]))
 
-    file.write_text(exported.replace('user = "app"', 'user = "app"\nsecret_env = "APP_SECRET"'))
+    file.write_text(re.sub(r'user = "\w+"', r'\g<0>\nsecret_env = "APP_SECRET"', exported))
     (tmp_path / "copy").mkdir()
     with server(tmp_path / "copy", "--apply", file) as copy:
         assert cairn(copy, "export") == exported
         assert cairn(copy, "apply", tmp_path / "state.toml").startswith("No changes")
+        client(copy, Keys(application["access_key"], SECRET)).put_object(Bucket="photos", Key="a")
+        assert "policy_only = true" in exported
+        file.write_text("[users.gallery]\ninline_policies = {}")
+        assert "remove application" in cairn(copy, "apply", file, "--yes")
+        assert "inline_policies" not in cairn(copy, "export")

@@ -71,6 +71,23 @@ def test_a_kms_key_is_the_same_however_its_file_is_saved(store, tmp_path):
     assert s3.get_object(Bucket="photos", Key="a")["Body"].read() == b"plain"
 
 
+def test_a_kms_key_file_without_keys_or_with_cr_line_ends_is_refused(tmp_path):
+    keys = f"photos:{'k' * 32}\rlogs:{'l' * 32}\r"
+    file = save(tmp_path / "kms", "")
+    for text, problem in [("", "has no key"), ("# none yet\n", "has no key"), (keys, "LF line ends")]:
+        file.write_bytes(text.encode())
+        assert problem in run(BINARY, "config", "check", "--kms-key-file", file, ok=False).stderr
+    file.write_bytes(f"{keys}\n".encode())
+    assert "valid" in run(BINARY, "config", "check", "--kms-key-file", file).stdout
+
+
+@pytest.mark.parametrize("variable", ["CAIRN_BOOTSTRAP_EXPECT", "CAIRN_ROOT_ACCESS_KEY"])
+def test_variables_from_a_crlf_file_are_named(variable):
+    environment = os.environ | {"CAIRN_ROOT_ACCESS_KEY": "root", "CAIRN_ROOT_SECRET_KEY": "s" * 8, variable: "333\r"}
+    message = run(BINARY, "config", "check", env=environment, ok=False).stderr
+    assert f"a carriage return ends the value of {variable}." in message and "CRLF" in message
+
+
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
     with SecureServer(tmp_path_factory.mktemp("secure")) as server:

@@ -31,7 +31,9 @@ class Flag:
 
 def walk(command=()):
     """Yields each command with its flags."""
-    text = run(BINARY, *command, "-h").stdout
+    text = run(BINARY, *command, "--help").stdout
+    if "--help-all" in text:
+        text = run(BINARY, *command, "--help-all").stdout
     flags = []
     for short, long, rest in re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)((?:.|\n {8})*)", text, re.MULTILINE):
         variable = re.search(r"\[env:\s+(\w+)", rest)

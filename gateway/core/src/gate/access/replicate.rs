@@ -96,7 +96,8 @@ impl BucketAccess {
             if is_added && !is_root && !self.gateway.settings().replication.lists_bucket_by_name(target, name) {
                 let problem = format!(
                     "Replication to {target}/{bucket} needs approval. Ask root to add the first rule for this \
-                     destination, or the operator to add {target}={name} to --replication-allow."
+                     destination, or the operator to add {target}={name} to --replication-allow, which lets this \
+                     bucket's owner choose any destination on that target."
                 );
                 return Err(S3Error::with_message(Code::AccessDenied, problem));
             }

@@ -162,10 +162,14 @@ impl ExportFile {
             ("policies", toml_list_if_any(&holder.policies)),
             ("groups", toml_list_if_any(&holder.groups)),
             ("disabled", true_or_omit(holder.disabled)),
+            ("policy_only", true_or_omit(holder.is_policy_only)),
         ];
         let is_written = self.write_table_if_name_valid(kind, name, check_name, settings);
-        if let Some(inline) = toml_list_if_any(holder.inline_policies.keys()).filter(|_| is_written) {
-            self.note_omission(&dotted_key(kind, name), &format!("the inline policies {inline}"));
+        if is_written && !holder.inline_policies.is_empty() {
+            self.write_table(&format!("[{}.inline_policies]", dotted_key(kind, name)), Vec::new());
+            for (policy, text) in &holder.inline_policies {
+                self.text.push_str(&format!("{} = {}\n", toml_string(policy), quote_document(text)));
+            }
         }
         is_written
     }

@@ -100,8 +100,12 @@ impl BucketSubresource {
 #[derive(Default)]
 pub(super) struct DeclaredUserOrGroup {
     pub policies: Option<BTreeSet<String>>,
+    /// The documents, by name.
+    pub inline_policies: Option<BTreeMap<String, String>>,
     pub groups: Option<BTreeSet<String>>,
     pub disabled: Option<bool>,
+    /// Whether the user gets no rights from owning a bucket. It cannot change later.
+    pub is_policy_only: bool,
 }
 
 pub(super) struct DeclaredAccessKey {

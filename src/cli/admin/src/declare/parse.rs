@@ -92,13 +92,13 @@ impl DeclaredState {
             users: parser.take_tables_recording_problems(
                 "users",
                 names::check_user_name,
-                &["policies", "groups", "disabled"],
+                &["policies", "inline_policies", "groups", "disabled", "policy_only"],
                 |_, table| parse_user_or_group(table),
             ),
             groups: parser.take_tables_recording_problems(
                 "groups",
                 names::check_group_or_policy_name,
-                &["policies", "disabled"],
+                &["policies", "inline_policies", "disabled"],
                 |_, table| parse_user_or_group(table),
             ),
             policies: parser.take_tables_recording_problems(
@@ -227,15 +227,37 @@ fn parse_user_or_group(mut table: TomlSection) -> Result<DeclaredUserOrGroup> {
     };
     let policies = take_names("policies", MAX_ATTACHED_POLICIES)?;
     let groups = take_names("groups", MAX_GROUPS_PER_USER)?;
-    Ok(DeclaredUserOrGroup { policies, groups, disabled: table.take_bool("disabled")? })
+    Ok(DeclaredUserOrGroup {
+        policies,
+        inline_policies: take_inline_policies(&mut table)?,
+        groups,
+        disabled: table.take_bool("disabled")?,
+        is_policy_only: table.take_bool("policy_only")?.unwrap_or(false),
+    })
+}
+
+fn take_inline_policies(table: &mut TomlSection) -> Result<Option<BTreeMap<String, String>>> {
+    const KEY: &str = "inline_policies";
+    let documents: Option<BTreeMap<String, String>> =
+        table.take_converted(KEY, "a table of JSON documents, by name", |value| value.try_into().ok())?;
+    for (name, text) in documents.iter().flatten() {
+        let invalid = |problem: String| table.error(KEY, format!("{name:?}: {problem}"));
+        names::check_group_or_policy_name(name).map_err(|error| invalid(error.to_string()))?;
+        validate_identity_policy(text).map_err(invalid)?;
+    }
+    Ok(documents)
+}
+
+fn validate_identity_policy(text: &str) -> Result<(), String> {
+    Policy::parse(text.as_bytes(), PolicyKind::Identity)
+        .and_then(|policy| policy.validate_condition_keys(is_known_condition_key))
+        .map_err(|fault| fault.to_string())
 }
 
 fn parse_policy(mut table: TomlSection, directory: &Path) -> Result<String> {
     let source = take_inline_or_file_text(&mut table, ["document", "file"], directory)?;
     let (key, text) = source.with_context(|| format!("{}: set `document` or `file`", table.path()))?;
-    let validation = Policy::parse(text.as_bytes(), PolicyKind::Identity)
-        .and_then(|policy| policy.validate_condition_keys(is_known_condition_key));
-    validation.map_err(|fault| table.error(key, fault))?;
+    validate_identity_policy(&text).map_err(|fault| table.error(key, fault))?;
     Ok(text)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! No request deletes a bucket, an object, a user, a group, a key or a named policy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
@@ -152,6 +152,10 @@ impl ChangePlanner<'_> {
         let new = CurrentUserOrGroup::default();
         let old = existing.unwrap_or(&new);
         ensure!(!old.is_root, "{path}: the root user cannot be declared");
+        ensure!(
+            !desired.is_policy_only || existing.is_none_or(|user| user.is_policy_only),
+            "{path}.policy_only: the user exists without it; remove the user first, or this setting"
+        );
         for policy in desired.policies.iter().flatten() {
             let exists = declared.policies.contains_key(policy) || current.policies.contains_key(policy);
             ensure!(
@@ -165,17 +169,21 @@ impl ChangePlanner<'_> {
             ensure!(exists, "{path}.groups: there is no group {group:?}; declare [{}]", dotted_key("groups", group));
         }
         if existing.is_none() {
-            self.add_change(
-                &path,
-                "create",
-                if kind == "users" { routes::declare_user } else { routes::add_group }(name).into(),
-            );
+            let create = match kind {
+                "users" if desired.is_policy_only => routes::add_application,
+                "users" => routes::declare_user,
+                _ => routes::add_group,
+            };
+            self.add_change(&path, "create", create(name).into());
         }
         let switch = if kind == "users" { routes::switch_user } else { routes::switch_group };
         // Disable before the permissions change, and enable after.
         if desired.disabled == Some(true) && !old.disabled {
             self.add_change(&format!("{path}.disabled"), "disable", switch(name, "disable").into())
                 .mark_destructive_if(existing.is_some());
+        }
+        if let Some(documents) = &desired.inline_policies {
+            self.plan_inline_policies(kind, name, &old.inline_policies, documents);
         }
         for (policy, is_added) in
             additions_and_removals(&old.policies, desired.policies.as_ref(), MAX_ATTACHED_POLICIES)
@@ -201,6 +209,27 @@ impl ChangePlanner<'_> {
             self.add_change(&format!("{path}.disabled"), "enable", switch(name, "enable").into());
         }
         Ok(())
+    }
+
+    fn plan_inline_policies(
+        &mut self,
+        kind: &str,
+        name: &str,
+        old: &BTreeMap<String, String>,
+        desired: &BTreeMap<String, String>,
+    ) {
+        let setting = format!("{}.inline_policies", dotted_key(kind, name));
+        for (policy, text) in desired {
+            if !old.get(policy).is_some_and(|old_text| is_same_json(old_text, text)) {
+                let call = routes::put_inline(kind, name, policy, &RawBody(text.as_str().into()));
+                self.add_change(&setting, format!("set {policy}"), call.into())
+                    .mark_destructive_if(old.contains_key(policy));
+            }
+        }
+        for policy in old.keys().filter(|policy| !desired.contains_key(*policy)) {
+            self.add_change(&setting, format!("remove {policy}"), routes::remove_inline(kind, name, policy).into())
+                .mark_destructive_if(true);
+        }
     }
 
     fn plan_key(&mut self, name: &str, desired: &DeclaredAccessKey) -> Result<()> {

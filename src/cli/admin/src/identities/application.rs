@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Error, Result, bail, ensure};
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use cairn_cli_common::confirm::shell_quote;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{json::print_json_or_text, terminal::print_or_exit};
@@ -10,7 +10,7 @@ use cairn_gateway_admin_types::call::RawBody;
 use cairn_gateway_admin_types::client_settings::ClientSettings;
 use cairn_gateway_admin_types::identities::{AccessKeyFields, CreatedKey};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
+use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope, ScopeFolder};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_remote::s3_error_code;
 use serde_json::json;
@@ -21,10 +21,10 @@ use super::{format_rfc3339, output};
 const REGION_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
-    let ApplicationKeyArgs { app, buckets, read_only, expires, endpoint } = arguments;
+    let ApplicationKeyArgs { app, buckets, prefix, read_only, expires, endpoint } = arguments;
     let scope = BucketScope { buckets: buckets.into_iter().collect(), may_write: !read_only };
     for bucket in &scope.buckets {
-        ensure!(bucket_name::is_valid(bucket), "{bucket:?} is not a bucket name");
+        ensure!(bucket_name::is_valid(bucket), "{bucket:?} is not a bucket name; to choose a folder, use --prefix");
         match endpoint.call(routes::quota(bucket)).await {
             Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => {
                 bail!("the bucket {bucket} does not exist; create it first with `cairn mb`")
@@ -39,7 +39,9 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
     let ca = ca.map(|path| path.to_string_lossy().into_owned());
 
     let fields = AccessKeyFields { expires: expires.map(format_rfc3339), ..AccessKeyFields::default() };
-    let created = create_user_with_policy_and_key(&endpoint, &app, &scope, &fields).await?;
+    let policy = scope.user_policy_within(prefix.as_ref());
+    let created = create_user_with_policy_and_key(&endpoint, &app, policy, &fields).await?;
+    let folder = prefix.as_ref().map(ScopeFolder::as_str);
     let settings = ClientSettings {
         endpoint: &endpoint.url,
         region: &region,
@@ -51,6 +53,7 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
     let summary = json!({
         "user": app,
         "buckets": scope.buckets,
+        "prefix": folder,
         "read_only": read_only,
         "endpoint": settings.endpoint,
         "region": region,
@@ -59,7 +62,7 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
         "expires": created.key.expires,
     });
     print_json_or_text(&endpoint, &summary, || {
-        print_or_exit(&output::render_application(&app, &scope, &created, &settings))
+        print_or_exit(&output::render_application(&app, &scope, folder, &created, &settings))
     });
     Ok(())
 }
@@ -68,14 +71,12 @@ pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
 async fn create_user_with_policy_and_key(
     endpoint: &AdminEndpoint,
     name: &str,
-    scope: &BucketScope,
+    policy: String,
     key: &AccessKeyFields,
 ) -> Result<CreatedKey> {
     endpoint.call(routes::add_application(name)).await.map_err(|error| add_error_advice(error, name, endpoint))?;
     let steps = async {
-        endpoint
-            .call(routes::put_inline("users", name, APPLICATION_POLICY, &RawBody(scope.user_policy().into())))
-            .await?;
+        endpoint.call(routes::put_inline("users", name, APPLICATION_POLICY, &RawBody(policy.into()))).await?;
         endpoint.call(routes::add_key(name, key)).await
     };
     let created = steps.await;
@@ -94,9 +95,10 @@ fn add_error_advice(error: Error, name: &str, endpoint: &AdminEndpoint) -> Error
             shell_quote(name),
             endpoint.flags_for_suggested_command()
         )),
-        Some("AccessDenied") => error.context(
-            "only root can create an application's key; other administrators use `cairn user add` and \
-             `cairn policy attach`",
+        // The server names the permission of one step, which would not suffice.
+        Some("AccessDenied") => anyhow!(
+            "AccessDenied: only root can create an application's key; other administrators use `cairn user add` and \
+             `cairn policy attach`"
         ),
         Some("MethodNotAllowed") => error.context("this command needs a gateway of release 0.4 or later"),
         _ => error,

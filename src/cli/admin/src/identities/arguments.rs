@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::place::parse_bucket_name;
+use cairn_cli_common::time_argument::parse_future_time;
+use cairn_gateway_policy::bucket_scope::ScopeFolder;
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -255,8 +257,8 @@ pub enum KeyCommand {
         /// Description of the key.
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
-        /// Time at which the key expires.
-        #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ")]
+        /// When the key expires: a duration such as 30d, a date such as 2030-01-31 (its start in UTC), or a time.
+        #[arg(long, value_name = "TIME", value_parser = parse_future_time)]
         expires: Option<humantime::Timestamp>,
         /// Policy file that further restricts the key's permissions.
         #[arg(long, value_name = "FILE")]
@@ -332,11 +334,14 @@ pub struct ApplicationKeyArgs {
     /// Existing bucket whose objects the key can list, read, write and delete. Can be repeated.
     #[arg(long = "bucket", value_name = "BUCKET", required = true, value_delimiter = ',', value_parser = parse_bucket_name)]
     pub buckets: Vec<String>,
+    /// Limit the key to this folder of each bucket, such as uploads/2030.
+    #[arg(long, visible_alias = "folder", value_name = "FOLDER", value_parser = ScopeFolder::parse)]
+    pub prefix: Option<ScopeFolder>,
     /// Allow only listing and reading.
     #[arg(long)]
     pub read_only: bool,
-    /// Time at which the key expires.
-    #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ")]
+    /// When the key expires: a duration such as 30d, a date such as 2030-01-31 (its start in UTC), or a time.
+    #[arg(long, value_name = "TIME", value_parser = parse_future_time)]
     pub expires: Option<humantime::Timestamp>,
     #[command(flatten)]
     pub endpoint: AdminEndpoint,
@@ -361,8 +366,8 @@ pub struct KeyChangeArgs {
     /// Description of the key.
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
-    /// Time at which the key expires.
-    #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ")]
+    /// When the key expires: a duration such as 30d, a date such as 2030-01-31 (its start in UTC), or a time.
+    #[arg(long, value_name = "TIME", value_parser = parse_future_time)]
     pub expires: Option<humantime::Timestamp>,
     /// Remove the expiry time.
     #[arg(long, conflicts_with = "expires")]

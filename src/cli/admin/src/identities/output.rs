@@ -28,14 +28,19 @@ pub fn render_created_user(user: &CreatedUser) -> String {
 pub fn render_application(
     name: &str,
     scope: &BucketScope,
+    folder: Option<&str>,
     created: &CreatedKey,
     settings: &ClientSettings<'_>,
 ) -> String {
     let access = if scope.may_write { "read, write and delete" } else { "read only" };
     format!("User        {name}\nBuckets     {} ({access})\n", scope.bucket_list_text())
+        + &folder.map(|folder| format!("Folder      {folder}\n")).unwrap_or_default()
         + &format!("Endpoint    {}\nRegion      {}\n", settings.endpoint, settings.region)
         + &render_secret(&created.key.access_key, &created.secret_key)
-        + &settings.setup_commands().map(|(client, commands)| format!("\n# {client}\n{commands}\n")).concat()
+        + &settings
+            .setup_commands_within(folder)
+            .map(|(client, commands)| format!("\n# {client}\n{commands}\n"))
+            .concat()
 }
 
 pub fn render_secret(access_key: &str, SecretKeyText(secret_key): &SecretKeyText) -> String {

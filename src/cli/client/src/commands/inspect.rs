@@ -116,6 +116,28 @@ fn print_stat_fields(session: &ClientSession, json: &Value) {
 }
 
 pub async fn run_du(session: &ClientSession, args: DuArgs) -> Result<()> {
+    let place = session.resolve_path_or_store(&args.path).await?;
+    let Some(store_root) = place.as_remote().filter(|object| object.bucket.is_empty()) else {
+        return print_usage(session, &place, &args.path, &args).await;
+    };
+    let mut token = None;
+    loop {
+        let (buckets, next) = store_root.store.list_buckets_page(token).await?;
+        for (bucket, _) in buckets {
+            let separator = if args.path.ends_with('/') { "" } else { "/" };
+            let path = format!("{}{separator}{bucket}", args.path);
+            let usage = async { print_usage(session, &session.resolve_path(&path).await?, &path, &args).await };
+            if let Err(error) = usage.await {
+                session.out.print_error_and_set_status(&error);
+            }
+        }
+        let Some(next) = next else { return Ok(()) };
+        token = Some(next);
+    }
+}
+
+/// Prints the totals of `place`, under the name `label`, and those of its folders.
+async fn print_usage(session: &ClientSession, place: &ClientPath, label: &str, args: &DuArgs) -> Result<()> {
     let list_kind = if args.versions { ListKind::Versions } else { ListKind::Objects };
     let query = SelectionQuery {
         recursive: true,
@@ -123,10 +145,9 @@ pub async fn run_du(session: &ClientSession, args: DuArgs) -> Result<()> {
         filter: NameFilter::new(&args.patterns)?,
         ..SelectionQuery::default()
     };
-    let EntrySelection { folder, mut entries, .. } =
-        select_entries(session, &session.resolve_path(&args.path).await?, &query).await?;
+    let EntrySelection { folder, mut entries, .. } = select_entries(session, place, &query).await?;
     let print = |(name, objects, bytes): (String, u64, u64)| {
-        let path = if name.is_empty() { args.path.clone() } else { folder.join(&name).to_string() };
+        let path = if name.is_empty() { label.to_owned() } else { folder.join(&name).to_string() };
         let text = format!("{:>10} {objects:>9} objects  {path}", format_size(bytes));
         session.out.print_result(&text, &json!({ "path": path, "objects": objects, "size": bytes }));
     };
