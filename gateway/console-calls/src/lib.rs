@@ -5,3 +5,4 @@
 pub mod archive;
 pub mod call;
 pub mod listing;
+pub mod users;

@@ -23,6 +23,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("administration.js", "text/javascript; charset=utf-8", include_str!("assets/administration.js")),
     ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    ("filter.js", "text/javascript; charset=utf-8", include_str!("assets/filter.js")),
     ("lists.css", "text/css; charset=utf-8", include_str!("assets/lists.css")),
     ("lists.js", "text/javascript; charset=utf-8", include_str!("assets/lists.js")),
     ("multipart.js", "text/javascript; charset=utf-8", include_str!("assets/multipart.js")),

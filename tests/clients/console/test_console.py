@@ -146,7 +146,7 @@ def test_pages_and_the_filter_and_a_large_folder_moved_and_deleted(page, s3, nam
     expect(page.locator("a.object")).to_have_text(["200", "201", "202", "203", "204"])
     page.get_by_role("searchbox").fill("07")
     press(page, "Filter")
-    expect(page.locator("a.object")).to_have_text([f"07{digit}" for digit in range(10)])
+    expect(page.locator("a.object")).to_have_text(["007", *(f"07{digit}" for digit in range(10)), "107"])
     go(page, "objects", bucket=name)
     page.get_by_label("Select folder logs/").check()
     press(page, "Rename or move…")

@@ -236,7 +236,7 @@ def test_root_gives_an_application_its_own_user_and_settings_that_work(page, sto
 
     follow(page, "My keys")
     of_root = new_key(page)
-    expect(page.locator(".entries li", has_text=of_root.access_key)).to_contain_text("not copied to a standby")
+    expect(page.locator(".entries li", has_text=of_root.access_key)).to_be_visible()
     assert "<Name>photos</Name>" in paste(page.get_by_label("curl", exact=True).input_value(), tmp_path)
     create()
     keys = Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))

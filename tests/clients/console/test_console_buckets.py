@@ -223,7 +223,7 @@ def test_who_may_not_is_told_so(chromium, site, s3, name):
         statement = {"Effect": "Allow", "Principal": {"CanonicalUser": stranger.user_id}, "Action": actions, "Resource": resources}
         s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
         go(page, "settings", bucket=name)
-        expect(page.locator(".tiles a")).to_have_text(["Public read access", "Policy", "Lifecycle"])
+        expect(page.locator(".tiles a")).to_have_text(["Public read access", "Lifecycle", "Policy"])
         go(page, "settings", bucket=name, of="lifecycle")
         add(page, "Rule", {"Days after upload": "1"})
         press(page, "Preview")

@@ -114,7 +114,7 @@ def test_roots_key_for_one_bucket_gets_its_own_user(site):
     keys = site.console.new_key(access="read", bucket="photos", description="gallery")
     assert client_of(site, "sts", keys).get_caller_identity()["Arn"].endswith(":user/gallery")
     assert site.client(keys).get_object(Bucket="photos", Key="a")["Body"].read() == b"data"
-    assert "never copied to a standby" in site.console.get("keys")
+    assert "Give each application its own key" in site.console.get("keys")
 
 
 def test_a_mistake_in_the_form_creates_no_key(site):

@@ -148,6 +148,8 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         own.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     with window(chromium, source.url) as page:
         log_in(page, source.keys)
+        go(page, "keys")
+        expect(page.locator(".entries li").first).to_contain_text("not copied to a standby")
         for bucket in ["invoices", "photos"]:
             go(page, "settings", bucket=bucket, of="replication")
             arn = f"arn:cairn:replication::north:{bucket}"

@@ -17,7 +17,7 @@ from harness.tools import eventually, run
 def states(page, bucket):
     """Maps the title of each settings card to the beginning of its first line."""
     go(page, "settings", bucket=bucket)
-    titles, lines = (page.locator(f".tiles h2 {part}").all_inner_texts() for part in ["a", "+ p"])
+    titles, lines = (page.locator(f".tiles h2 {part}").all_text_contents() for part in ["a", "+ p"])
     return {title: line.split(" · ")[0] for title, line in zip(titles, lines, strict=True)}
 
 

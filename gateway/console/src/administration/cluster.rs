@@ -11,7 +11,10 @@ use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 
 use super::summary::{HealthSummary, summarize_health};
-use super::{DECOMMISSION, ROOT_ONLY, SERVER_INFO, authorize_admin_action, is_admin_action_allowed, plots};
+use super::{
+    DECOMMISSION, ROOT_ONLY, SERVER_INFO, authorize_admin_action, is_admin_action_allowed, plots,
+    render_refresh_heading,
+};
 use crate::formatting::format_size;
 use crate::language::{format_number, t, tf, tn};
 use crate::{ConsolePage, ConsoleRequest, console_url};
@@ -72,8 +75,7 @@ pub(super) fn render_live_heading(title: &str, status: Option<&HealthReport>) ->
     };
     let HealthSummary { severity, headline, detail_lines } = status.map_or_else(no_response, summarize_health);
     html! {
-        div.head { h1 { (title) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
-        p.notice.bad id="stale" role="alert" hidden { (t("This page is out of date: the gateway is not responding.")) }
+        (render_refresh_heading(title))
         div id="glance" data-live role="status" { section class={ "card glance " (severity) } { h2 { (headline) } @for line in &detail_lines { p { (line) } } @if let Some(status) = status { (render_tolerance(status)) } } }
     }
 }

@@ -54,11 +54,15 @@ pub(super) async fn render_key_cards(
     };
     let now = format_iso_8601(now_ms());
     let is_root = key_form::shows_root_keys(request);
+    let may_have_standby = !request.gateway.settings().replication.all().is_empty();
     html! {
         @if let Some(key) = created_key { (render_new_key(request, key)) }
         (render_iam_card_unless_denied(t("Access keys"), listing, |listing| html! {
             @if is_root {
-                p.hint { (t("Root's keys are never copied to a standby, so they stop working at a failover. Give each application a key for chosen buckets.")) }
+                p.hint {
+                    (t("Give each application its own key for chosen buckets."))
+                    @if may_have_standby { " " (t("Root's keys are never copied to a standby, so they stop working at a failover.")) }
+                }
             }
             ul.entries { @for key in member_elements(listing, "AccessKeyMetadata") {
                 @let id = key.child_text("AccessKeyId");
@@ -72,7 +76,7 @@ pub(super) async fn render_key_cards(
                         code { (id) }
                         @if is_expired { " " span.badge.bad { (t("expired")) } }
                         @else if !is_active { " " span.badge.bad { (t("inactive")) } }
-                        @else if is_root { " " span.badge.fair { (t("not copied to a standby")) } }
+                        @else if is_root && may_have_standby { " " span.badge.fair { (t("not copied to a standby")) } }
                         span.hint.scope {
                             (key_form::describe_key_policy(&decoded_field(key, "PolicyDocument")))
                             @if !expiry.is_empty() { " · " (t("until")) " " (render_time(expiry)) }

@@ -8,11 +8,13 @@ pub(crate) mod grants;
 pub(crate) mod groups;
 mod key_form;
 pub(crate) mod keys;
+mod largest_buckets;
 pub(crate) mod overview;
 mod plots;
 pub(crate) mod policies;
 mod policy_cards;
 pub(crate) mod protection;
+pub(crate) mod requests;
 mod space;
 mod summary;
 pub(crate) mod users;
@@ -36,6 +38,7 @@ const DECOMMISSION: Option<&str> = Some("admin:Decommission");
 const INSPECT_DATA: Option<&str> = Some("admin:InspectData");
 const ENABLE_USER: Option<&str> = Some("admin:EnableUser");
 const AUDIT_LOG: Option<&str> = Some("admin:GetAuditLog");
+const SERVER_TRACE: Option<&str> = Some("admin:ServerTrace");
 const ROOT_ONLY: Option<&str> = None;
 
 /// Renders the main menu, with links to the pages that the logged-in user may open.
@@ -46,13 +49,14 @@ pub(crate) fn render_main_menu(request: &ConsoleRequest, path: &str) -> Markup {
         gate::authorize_iam_action(&request.gateway, &probe, caller, action, arn, &[]).is_ok()
     };
     let may_list = |action: &str, kind: &str| is_iam_allowed(action, &format!("arn:aws:iam::{ACCOUNT_ID}:{kind}/"));
-    let entries: [(&[&str], &str, bool); 7] = [
+    let entries: [(&[&str], &str, bool); 8] = [
         (&["grants"], t("Grants"), true),
         (&["keys"], t("My keys"), !caller.is_guest() && is_iam_allowed("iam:ListAccessKeys", caller.arn())),
         (&["users", "user"], t("Users"), may_list("iam:ListUsers", "user")),
         (&["groups", "group"], t("Groups"), may_list("iam:ListGroups", "group")),
         (&["policies", "managed-policy"], t("Policies"), may_list("iam:ListPolicies", "policy")),
         (&["cluster", "change", "protection"], t("Cluster"), is_admin_action_allowed(request, SERVER_INFO)),
+        (&["requests"], t("Requests"), is_admin_action_allowed(request, SERVER_TRACE)),
         (&["audit"], t("Audit log"), is_admin_action_allowed(request, AUDIT_LOG)),
     ];
     let is_elsewhere = path == "overview" || entries.iter().any(|(pages, ..)| pages.contains(&path));
@@ -139,6 +143,14 @@ fn render_heading_with_create_form(
                 }
             }
         }
+    }
+}
+
+/// Renders the heading of a page whose elements with `data-live` a script refreshes.
+fn render_refresh_heading(title: &str) -> Markup {
+    html! {
+        div.head { h1 { (title) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
+        p.notice.bad id="stale" role="alert" hidden { (t("This page is out of date: the gateway is not responding.")) }
     }
 }
 

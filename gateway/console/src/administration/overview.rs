@@ -10,7 +10,7 @@ use cairn_storage_base::types::now_ms;
 use maud::{Markup, html};
 
 use super::cluster::{self, NodeOrDisk};
-use super::{SERVER_INFO, authorize_admin_action, is_admin_action_allowed, plots, space};
+use super::{SERVER_INFO, authorize_admin_action, is_admin_action_allowed, largest_buckets, plots, space};
 use crate::formatting::{format_duration, format_size, render_time};
 use crate::language::{format_number, t, tf};
 use crate::{CONSOLE_ROOT, ConsolePage, ConsoleRequest, console_url, quick_start};
@@ -42,6 +42,10 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             api::fetch_health_report(&request.gateway, authorize_admin_action(request, SERVER_INFO)?),
         );
         let status = status.await.ok().and_then(Result::ok);
+        let largest_buckets = match buckets {
+            Some((1.., _)) => Box::pin(largest_buckets::render_table(request)).await,
+            _ => html! {},
+        };
         html! {
             (cluster::render_live_heading(t("Overview"), status.as_ref()))
             div id="advice" data-live {
@@ -50,6 +54,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             }
             (getting_started)
             div id="capacity" data-live { @if let Some(status) = &status { (cluster::render_totals(status)) (render_capacity(status)) } }
+            (largest_buckets)
             div id="traffic" data-live { (plots::render_traffic_plots()) }
         }
     } else {
@@ -118,7 +123,7 @@ fn render_capacity(status: &HealthReport) -> Markup {
                 p.hint { (unit.title()) " · " (cluster::node_address(status, disk.node)) }
             }
         } }
-        (space::render_space_table(&status.space_holders))
+        (space::render_space_table(&status.space_holders, all_disks.iter().any(|disk| disk.nearly_full == Some(true))))
     }
 }
 

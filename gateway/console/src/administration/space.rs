@@ -7,15 +7,16 @@ use super::cluster::render_backticks_as_code;
 use crate::formatting::format_size;
 use crate::language::{t, tf};
 
-pub(super) fn render_space_table(holders: &[SpaceHolder]) -> Markup {
+/// Renders the table. It says how to free each kind only if `is_space_short`.
+pub(super) fn render_space_table(holders: &[SpaceHolder], is_space_short: bool) -> Markup {
     html! {
         h2.part { (t("Space in use")) }
-        p.hint { (t("Marked chunks and other files are measured on the disks, the rest before redundancy, deduplication and compression.")) }
+        p.hint { (t("Sizes are as clients see them. Only other files and chunks marked for deletion are measured on the disks.")) }
         table id="space" {
             thead { tr { th { (t("Held by")) } th.number { (t("Size")) } } }
             tbody { @for holder in holders.iter().filter(|holder| !holder.is_empty()) {
                 tr {
-                    td { (kind_label(holder.kind)) div.hint lang="en" { (render_backticks_as_code(&holder.action)) } }
+                    td { (kind_label(holder.kind)) @if is_space_short { div.hint lang="en" { (render_backticks_as_code(&holder.action)) } } }
                     td.number { (format_amount(holder)) }
                 }
             } }
@@ -30,10 +31,10 @@ fn kind_label(kind: SpaceKind) -> &'static str {
         SpaceKind::History => t("History"),
         SpaceKind::DeletedBuckets => t("Deleted buckets"),
         SpaceKind::Uploads => t("Unfinished uploads"),
-        SpaceKind::Garbage => t("Garbage"),
+        SpaceKind::Garbage => t("Deleted data, not yet freed"),
         SpaceKind::MarkedChunks => t("Chunks marked for deletion"),
-        SpaceKind::UnreferencedChunks => t("Recent garbage or uploads in progress"),
-        SpaceKind::OtherFiles => t("Other files"),
+        SpaceKind::UnreferencedChunks => t("Recently deleted data, or uploads in progress"),
+        SpaceKind::OtherFiles => t("Other files on the same file systems"),
         SpaceKind::MinioFiles => t("MinIO files"),
         SpaceKind::Unknown => t("unknown"),
     }

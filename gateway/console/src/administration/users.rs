@@ -2,10 +2,11 @@
 //! goes through the admin API.
 
 use cairn_gateway_admin_types::routes;
+use cairn_gateway_console_calls::users::{UserAccessSummary, summarize_user_access};
 use cairn_gateway_core::identity::OwnBucketsSetting;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::XmlElement;
-use maud::html;
+use maud::{Markup, html};
 
 use super::policy_cards::PolicyCardOwner;
 use super::{
@@ -14,12 +15,14 @@ use super::{
     render_iam_card_unless_denied, text_input,
 };
 use crate::formatting::render_time;
-use crate::language::t;
+use crate::language::{t, tf};
 use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
 pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let response = fetch_iam_page(request, "ListUsers", &[]).await?;
     let users = member_elements(&response, "Users");
+    let names: Vec<&str> = users.iter().map(|user| user.child_text("UserName")).collect();
+    let summaries = summarize_user_access(request, &names).await?;
     let content = html! {
         (render_heading_with_create_form(request, "users", t("Users"), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
             (text_input(request, t("Name"), "name"))
@@ -37,16 +40,36 @@ pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<Console
             }
         } @else {
             table {
-                thead { tr { th { (t("Name")) } th.wide { (t("Created")) } } }
+                thead { tr {
+                    th { (t("Name")) }
+                    @if summaries.is_some() { th { (t("State")) } th { (t("Policies")) } }
+                    th.wide { (t("Created")) }
+                } }
                 tbody { @for user in users { tr {
                     td.long { a href=(console_url("user", &[("name", user.child_text("UserName"))])) { (user.child_text("UserName")) } }
+                    @if let Some(summaries) = &summaries { (render_access_cells(summaries.get(user.child_text("UserName")))) }
                     td.wide { (render_time(user.child_text("CreateDate"))) }
                 } } }
             }
+            @if summaries.is_none() { p.hint { (t("The users' states and policies require the permission admin:GetUser.")) } }
         }
         (next_page_link("users", &[], response.child_text("Marker")))
     };
     Ok(ConsolePage { title: t("Users").to_owned(), content })
+}
+
+/// Renders a user's state and policies. `summary` is `None` if the user has just been deleted.
+fn render_access_cells(summary: Option<&UserAccessSummary>) -> Markup {
+    let Some(UserAccessSummary { is_disabled, attached_policies, inline_policies, groups }) = summary else {
+        return html! { td.unknown colspan="2" { (t("unknown")) } };
+    };
+    let inline_policies = inline_policies.iter().map(|name| tf("{name} (inline)", &[("name", name)]));
+    let groups = groups.iter().map(|name| tf("those of the group {name}", &[("name", name)]));
+    let sources: Vec<String> = attached_policies.iter().cloned().chain(inline_policies).chain(groups).collect();
+    html! {
+        td { @if *is_disabled { span.badge.bad { (t("disabled")) } } @else { span.badge.good { (t("enabled")) } } }
+        td.long { @if sources.is_empty() { span.hint { (t("none")) } } @else { (sources.join(", ")) } }
+    }
 }
 
 /// Shows one user, and the newly created access key if there is one.

@@ -19,7 +19,7 @@ function replace(part, fresh) {
 async function renew() {
   if (live.checked && !document.hidden) {
     try {
-      const answer = await fetch(`${location.pathname}?poll=1`, { signal: AbortSignal.timeout(PATIENCE_MS) });
+      const answer = await fetch(`${location.pathname}${location.search ? `${location.search}&` : "?"}poll=1`, { signal: AbortSignal.timeout(PATIENCE_MS) });
       // The login has ended.
       if (answer.status === 403) return location.reload();
       const page = new DOMParser().parseFromString((await answer.text()).match(/<main.*<\/main>/s)[0], "text/html");

@@ -1,4 +1,5 @@
 // What pages do beyond what they say. All but uploading works without it.
+import { RESULTS_REPLACED } from "./filter.js";
 import { offerUploads } from "./upload.js";
 
 document.documentElement.classList.add("script");
@@ -34,7 +35,9 @@ async function copy(button) {
   }
 }
 
-for (const form of document.querySelectorAll("form.choice")) watchChoice(form);
+const watchChoices = () => document.querySelectorAll("form.choice").forEach(watchChoice);
+watchChoices();
+addEventListener(RESULTS_REPLACED, watchChoices);
 for (const button of document.querySelectorAll("[data-copy]")) button.addEventListener("click", () => copy(button));
 for (const form of document.querySelectorAll("form.continue")) form.requestSubmit();
 for (const place of document.querySelectorAll("#upload")) offerUploads(place);

@@ -4,6 +4,7 @@ use cairn_gateway_console_calls::listing::{ListedObject, ListedObjectsPage};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use maud::{Markup, html};
 
+use super::query::{FolderQuery, SortColumn};
 use super::{name_or_placeholder, selection_buttons};
 use crate::console_url;
 use crate::form::{self, hidden_input};
@@ -93,7 +94,8 @@ impl FolderItem<'_> {
     }
 }
 
-pub(super) fn render_entries(location: FolderLocation<'_>, page: &ListedObjectsPage) -> Markup {
+pub(super) fn render_entries(query: FolderQuery<'_>, page: &ListedObjectsPage) -> Markup {
+    let location = query.location;
     let folders = page.folders.iter().map(|key| FolderItem { key, object: None, location });
     let objects = page.objects.iter().map(|object| FolderItem { key: &object.key, object: Some(object), location });
     let items: Vec<_> = folders.chain(objects).collect();
@@ -101,7 +103,14 @@ pub(super) fn render_entries(location: FolderLocation<'_>, page: &ListedObjectsP
     html! {
         (form::render_post_form(&console_url("delete", &[]), "choice", html! {
             (fields)
-            @if location.view.is_empty() { (render_table(&items)) } @else { (render_grid(&items)) }
+            // The grid has no column headings, and a phone has no room for all of them.
+            p.hint.sort-links.phone-only[location.view.is_empty()] {
+                (t("Sort by:"))
+                @for column in SortColumn::ALL {
+                    " " a href=(query.sorted_by(column).page_url("")) aria-current=[(column == query.order.column).then_some("true")] { (column.label()) }
+                }
+            }
+            @if location.view.is_empty() { (render_table(query, &items)) } @else { (render_grid(&items)) }
             div.chosen {
                 button formaction=(console_url("zip", &[])) { (t("Download")) }
                 (selection_buttons(location.bucket))
@@ -112,13 +121,18 @@ pub(super) fn render_entries(location: FolderLocation<'_>, page: &ListedObjectsP
     }
 }
 
-fn render_table(items: &[FolderItem<'_>]) -> Markup {
+fn render_table(query: FolderQuery<'_>, items: &[FolderItem<'_>]) -> Markup {
+    let heading = |column: SortColumn, class: &str| {
+        let direction = if query.order.is_descending { "descending" } else { "ascending" };
+        let state = (column == query.order.column).then_some(direction);
+        html! { th class=(class) aria-sort=[state] { a href=(query.sorted_by(column).page_url("")) { (column.label()) } } }
+    };
     html! {
         table.listing {
             thead {
                 tr {
                     td.tick { input type="checkbox" id="all" aria-label=(t("Select all on this page")); }
-                    th { (t("Name")) } th.number { (t("Size")) } th.wide { (t("Last modified")) }
+                    (heading(SortColumn::Name, "")) (heading(SortColumn::Size, "number")) (heading(SortColumn::Modified, "wide"))
                     th { span.unseen { (t("Actions")) } }
                 }
             }

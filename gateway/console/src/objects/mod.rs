@@ -1,19 +1,22 @@
-//! Object browser: shows a bucket as folders, split at the slashes in keys. Each page is one indexed listing, so a
-//! million keys are no slower than ten.
+//! Object browser: shows a bucket as folders, split at the slashes in keys. Unless it is searched or sorted, each page
+//! is one indexed listing, so a million keys are no slower than ten.
 
 mod deleted;
 mod entries;
+mod query;
+mod sorted_page;
 
-use cairn_gateway_console_calls::listing::{ListingDepth, list_objects_page};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
 
 use self::entries::FolderLocation;
+use self::query::FolderQuery;
+use self::sorted_page::{FolderPage, MAX_SCANNED_ENTRIES};
 use super::exposure::render_public_notice;
 use super::formatting::point_label;
 use super::icons;
-use super::language::{t, tf};
+use super::language::{format_number, t, tf};
 use super::page::is_history_view;
 use super::{CONSOLE_ROOT, ConsolePage, ConsoleRequest, console_url, form};
 
@@ -25,7 +28,6 @@ const GRID_ENTRIES_PER_PAGE: usize = 60;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let bucket = request.require_bucket_param()?;
-    let filter = request.query_param_or_empty("filter");
     let is_deleted = request.query.has("deleted");
     let folder = match request.query_param_or_empty("new").trim_matches('/') {
         "" => request.query_param_or_empty("folder").to_owned(),
@@ -36,46 +38,13 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
         return Err(Code::KeyTooLongError.into());
     }
     let folder = folder.as_str();
-    let prefix = format!("{folder}{filter}");
-    let (view, page_len) = if request.query_param_or_empty("view") == "grid" {
-        ("grid", GRID_ENTRIES_PER_PAGE)
-    } else {
-        ("", ENTRIES_PER_PAGE)
-    };
-    let page_url = |view: &str, after: &str| {
-        console_url(
-            "objects",
-            &[("bucket", bucket), ("folder", folder), ("filter", filter), ("view", view), ("after", after)],
-        )
-    };
+    let query = FolderQuery::from_request(request, bucket, folder);
+    let view = query.location.view;
     let list = if is_deleted {
-        Box::pin(deleted::render_deleted_tab(request, bucket, folder, &prefix)).await?
+        Box::pin(deleted::render_deleted_tab(request, bucket, folder, &format!("{folder}{}", query.prefix))).await?
     } else {
-        let listing = list_objects_page(
-            request,
-            bucket,
-            &prefix,
-            request.query_param_or_empty("after"),
-            page_len,
-            ListingDepth::OneLevel,
-        )
-        .await?;
-        let is_empty = listing.folders.is_empty() && listing.objects.is_empty();
-        html! {
-            @if is_empty {
-                div.empty {
-                    @if !filter.is_empty() { p { (tf("No names start with “{filter}”.", &[("filter", &filter)])) } }
-                    @else if !request.query_param_or_empty("after").is_empty() { p { (t("No more objects.")) } }
-                    @else { p { (t("No objects yet.")) } @if !is_history_view(bucket) { p.hint { (t("Drop files or folders anywhere on this page.")) } } }
-                }
-            } @else {
-                (entries::render_entries(FolderLocation { bucket, folder, view }, &listing))
-            }
-            p.pages {
-                @if !request.query_param_or_empty("after").is_empty() { a.button href=(page_url(view, "")) { (t("First page")) } " " }
-                @if !listing.next.is_empty() { a.button href=(page_url(view, &listing.next)) { (t("Next page")) } }
-            }
-        }
+        let page_len = if view.is_empty() { ENTRIES_PER_PAGE } else { GRID_ENTRIES_PER_PAGE };
+        render_folder_page(query, &Box::pin(sorted_page::list_folder_page(request, query, page_len)).await?)
     };
     let folder_params = [("bucket", bucket), ("folder", folder)];
     let is_writable = !is_deleted && !is_history_view(bucket);
@@ -100,23 +69,71 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             }
         }
         @if is_writable { (render_upload_section(request, FolderLocation { bucket, folder, view })) }
-        form.filter method="get" action=(console_url("objects", &[])) role="search" {
-            @for (name, value) in folder_params { input type="hidden" name=(name) value=(value); }
-            @if is_deleted { input type="hidden" name="deleted" value="1"; } @else { (form::hidden_input("view", view)) }
-            label.unseen for="filter" { (t("Filter by prefix")) }
-            input id="filter" name="filter" type="search" value=(filter) placeholder=(t("Filter by prefix")) autocapitalize="none" spellcheck="false";
+        (render_filter_form(query, is_deleted))
+        div id="entries" data-results { (list) }
+    };
+    Ok(ConsolePage { title: format!("{bucket}/{folder}"), content })
+}
+
+fn render_folder_page(query: FolderQuery<'_>, page: &FolderPage) -> Markup {
+    let FolderPage { listing, is_search_by_prefix, is_unsorted } = page;
+    let limit = format_number(MAX_SCANNED_ENTRIES as u64);
+    let shown_query = if *is_unsorted { query.in_key_order() } else { query };
+    html! {
+        @if *is_search_by_prefix {
+            p.notice.caution { (tf("This folder has more than {limit} entries, so only names that start with “{text}” are shown. Upper and lower case must match.", &[("limit", &limit), ("text", &query.search)])) }
+        }
+        @if *is_unsorted {
+            p.notice.caution { (tf("More than {limit} entries cannot be sorted, so they are shown by name. To sort some of them, enter the start of their names.", &[("limit", &limit)])) }
+        }
+        @if listing.folders.is_empty() && listing.objects.is_empty() {
+            div.empty {
+                @if !query.prefix.is_empty() || *is_search_by_prefix {
+                    p { (tf("No names start with “{filter}”.", &[("filter", &[query.prefix, query.search].concat())])) }
+                }
+                @else if !query.search.is_empty() { p { (tf("No name in this folder contains “{text}”.", &[("text", &query.search)])) } }
+                @else if !query.after.is_empty() { p { (t("No more objects.")) } }
+                @else {
+                    p { (t("No objects yet.")) }
+                    @if !is_history_view(query.location.bucket) { p.hint { (t("Drop files or folders anywhere on this page.")) } }
+                }
+            }
+        } @else {
+            (entries::render_entries(shown_query, listing))
+        }
+        p.pages {
+            @if !query.after.is_empty() { a.button href=(query.page_url("")) { (t("First page")) } " " }
+            @if !listing.next.is_empty() { a.button href=(query.page_url(&listing.next)) { (t("Next page")) } }
+        }
+    }
+}
+
+/// Renders the form that `filter.js` submits as the user types. Deleted objects can be filtered only by prefix.
+fn render_filter_form(query: FolderQuery<'_>, is_deleted: bool) -> Markup {
+    let FolderLocation { bucket, folder, view } = query.location;
+    let (name, text, label) = if is_deleted || !query.prefix.is_empty() {
+        ("filter", query.prefix, t("Filter by prefix"))
+    } else {
+        ("search", query.search, t("Filter by name"))
+    };
+    let [sort, order] = query.order.query_params();
+    html! {
+        form.filter method="get" action=(console_url("objects", &[])) role="search" data-as-you-type {
+            (form::hidden_input("bucket", bucket)) (form::hidden_input("folder", folder))
+            @if is_deleted { (form::hidden_input("deleted", "1")) }
+            @else { @for (name, value) in [("view", view), sort, order] { (form::hidden_input(name, value)) } }
+            label.unseen for="filter" { (label) }
+            input id="filter" name=(name) type="search" value=(text) placeholder=(label) autocapitalize="none" autocomplete="off" spellcheck="false";
             button { (t("Filter")) }
             @if !is_deleted {
-                div.views {
+                div.views id="views" data-results {
                     @for (name, label, icon) in [("", t("List view"), icons::LIST), ("grid", t("Grid view"), icons::GRID)] {
-                        a.tool href=(page_url(name, request.query_param_or_empty("after"))) aria-label=(label) title=(label) aria-current=[(name == view).then_some("true")] { (icon.svg()) }
+                        a.tool href=(query.with_view(name).page_url(query.after)) aria-label=(label) title=(label) aria-current=[(name == view).then_some("true")] { (icon.svg()) }
                     }
                 }
             }
         }
-        (list)
-    };
-    Ok(ConsolePage { title: format!("{bucket}/{folder}"), content })
+    }
 }
 
 /// Renders the upload section that `upload.js` drives, including its texts.

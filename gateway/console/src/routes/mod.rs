@@ -9,7 +9,7 @@ use http::{HeaderMap, request};
 
 use self::handlers::{PageRoutes, PostedForm, render_response};
 use crate::administration::{
-    audit, change, cluster, explain, grants, groups, keys, overview, policies, protection, users,
+    audit, change, cluster, explain, grants, groups, keys, overview, policies, protection, requests, users,
 };
 use crate::object::{self, copy, history};
 use crate::page::{ConsolePage, FormOutcome};
@@ -52,6 +52,7 @@ pub fn routes() -> RouterBuilder {
         .read_only_page("protection", protection::render_page)
         .page_with_form("change", change::render_page, change::handle_post)
         .read_only_page("explain", explain::render_page)
+        .read_only_page("requests", requests::render_page)
         .read_only_page("audit", audit::render_page)
         // Access
         .page_with_form("users", users::render_list_page, users::handle_post)

@@ -4,6 +4,7 @@
 
 mod forecast;
 mod lifecycle;
+mod overview;
 mod policy;
 mod public_read;
 pub(crate) mod quota;
@@ -19,22 +20,20 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::table::RESOURCE_TAGS;
 use cairn_gateway_protocol::xml::XmlElement;
-use futures::future::join_all;
 use http::Method;
 use maud::{Markup, html};
 
 use self::summary::SettingSummary;
 use self::table::{SETTING_FORMS, SettingKind, XmlSettingForm};
 use super::editor::{self, to_indented_xml};
-use super::exposure::{exposure_badge, fetch_public_access_state};
-use super::language::{t, tf};
+use super::language::t;
 use super::objects::render_bucket_tabs;
-use super::{ConsolePage, ConsoleRequest, FormOutcome, confirm, console_url, form, recovery};
+use super::{ConsolePage, ConsoleRequest, FormOutcome, confirm, console_url, form};
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
     let bucket = request.require_bucket_param()?;
     let (title, help, content) = match request.query_param_or_empty("of") {
-        "" => return Box::pin(render_overview(request, bucket)).await,
+        "" => return Box::pin(overview::render_page(request, bucket)).await,
         "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::render_form(request, bucket)).await?),
         "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::render_form(request, bucket)).await?),
         "quota" => (quota::TITLE, quota::HELP, Box::pin(quota::render_form(request, bucket)).await?),
@@ -146,62 +145,6 @@ fn submit_buttons(has_preview: bool) -> Markup {
             button.main name="do" value="save" { (t("Save")) }
         }
     }
-}
-
-async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<ConsolePage, S3Error> {
-    let limits = quota::load_usage_if_quota_is_set(request, bucket)
-        .await
-        .map(|usage| summary::summarize_quota(usage.unwrap_or_default().quota));
-    let exposure = Box::pin(fetch_public_access_state(request, bucket)).await;
-    let mut cards = vec![
-        (
-            "public",
-            public_read::TITLE,
-            public_read::HELP,
-            public_read::fetch_is_public_read_on(request, bucket)
-                .await
-                .map(|is_on| summary::summarize_public_read(is_on, exposure)),
-        ),
-        (
-            "policy",
-            policy::TITLE,
-            policy::HELP,
-            policy::load_pretty_policy_or_empty(request, bucket).await.map(|text| summary::summarize_policy(&text)),
-        ),
-        ("quota", quota::TITLE, quota::HELP, limits),
-        ("storage", storage::TITLE, storage::HELP, storage::load_summary(request, bucket).await),
-    ];
-    let reads: Vec<_> = SETTING_FORMS.iter().map(|setting| setting.load_summary(request, bucket)).collect();
-    for (setting, summary) in SETTING_FORMS.iter().zip(join_all(reads).await) {
-        cards.push((setting.name, setting.title, setting.help, summary));
-    }
-    cards.retain(|(.., summary)| !summary.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
-    if cards.is_empty() {
-        return Err(Code::AccessDenied.into());
-    }
-    let recovery_text = recovery::bucket_recovery_text(request, bucket).await;
-    let content = html! {
-        (render_bucket_tabs(bucket, "", "settings"))
-        h1 { (t("Settings")) }
-        div.tiles {
-            @for (name, title, help, summary) in cards {
-                section.card {
-                    h2 {
-                        a href=(console_url("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
-                        @if name == "public" { " " (exposure_badge(exposure)) }
-                    }
-                    (summary?.render())
-                    p.hint { (t(help)) }
-                }
-            }
-        }
-        details.card {
-            summary { (t("Delete this bucket…")) }
-            p { (t("The bucket must be empty, including earlier versions. Its name becomes available to others.")) " " (recovery_text) }
-            (form::render_post_form(&current_page_url(request), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
-        }
-    };
-    Ok(ConsolePage { title: format!("{} · {bucket}", t("Settings")), content })
 }
 
 impl XmlSettingForm {

@@ -43,11 +43,11 @@ pub(super) async fn load_summary(request: &ConsoleRequest, bucket: &str) -> Resu
     };
     let StorageRules { rules, default, encrypted, .. } = load_storage_rules(request, bucket).await?;
     Ok(if encrypted {
-        SettingSummary { state: t("Off"), values: vec![t("new objects are encrypted").to_owned()] }
+        SettingSummary::unused(t("Off"), vec![t("new objects are encrypted").to_owned()])
     } else if rules.rules().is_empty() {
         let dedup = format!("{} {}", t("Deduplication"), default.dedup);
         let compression = format!("{} {}", t("Compression"), default.compression);
-        SettingSummary { state: t("Cluster default"), values: vec![dedup, compression] }
+        SettingSummary::unused(t("Cluster default"), vec![dedup, compression])
     } else {
         SettingSummary::from_values_or_not_set(rules.rules().iter().map(describe).collect())
     })

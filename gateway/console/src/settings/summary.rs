@@ -18,11 +18,21 @@ pub(super) struct SettingSummary {
     /// Translated, such as "On" or "Off".
     pub state: &'static str,
     pub values: Vec<String>,
+    /// Whether the setting differs from a new bucket's.
+    pub is_in_use: bool,
 }
 
 impl SettingSummary {
     fn on_or_off(is_on: bool, values: Vec<String>) -> Self {
-        Self { state: if is_on { t("On") } else { t("Off") }, values }
+        Self { state: if is_on { t("On") } else { t("Off") }, is_in_use: is_on || !values.is_empty(), values }
+    }
+
+    fn in_use(state: &'static str, values: Vec<String>) -> Self {
+        Self { state, values, is_in_use: true }
+    }
+
+    pub fn unused(state: &'static str, values: Vec<String>) -> Self {
+        Self { state, values, is_in_use: false }
     }
 
     /// Summarizes a feature that is on if it has values.
@@ -32,7 +42,7 @@ impl SettingSummary {
 
     /// Summarizes a setting that turns no feature on, such as tags.
     pub fn from_values_or_not_set(values: Vec<String>) -> Self {
-        Self { state: if values.is_empty() { t("Not set") } else { t("Set") }, values }
+        if values.is_empty() { Self::unused(t("Not set"), values) } else { Self::in_use(t("Set"), values) }
     }
 
     pub fn render(&self) -> Markup {
@@ -53,9 +63,9 @@ fn join_values(values: &[String]) -> String {
 /// Summarizes the switch for public reads, which is only one of the settings that decide the bucket's `exposure`.
 pub(super) fn summarize_public_read(is_on: bool, exposure: Option<BucketExposure>) -> SettingSummary {
     match (is_on, exposure) {
-        (true, Some(BucketExposure::Blocked)) => SettingSummary { state: t("Blocked"), values: Vec::new() },
+        (true, Some(BucketExposure::Blocked)) => SettingSummary::in_use(t("Blocked"), Vec::new()),
         (false, Some(BucketExposure::Public)) => {
-            SettingSummary { state: t("Public through the policy or ACL"), values: Vec::new() }
+            SettingSummary::in_use(t("Public through the policy or ACL"), Vec::new())
         }
         _ => SettingSummary::on_or_off(is_on, Vec::new()),
     }
@@ -77,9 +87,7 @@ pub(super) fn summarize_quota(quota: Quota) -> SettingSummary {
 pub(super) fn summarize_document(name: &str, root: &str, document: &XmlElement) -> SettingSummary {
     let values = summary_values(name, root, document);
     match name {
-        "versioning" if document.child_text("Status") == "Suspended" => {
-            SettingSummary { state: t("Suspended"), values }
-        }
+        "versioning" if document.child_text("Status") == "Suspended" => SettingSummary::in_use(t("Suspended"), values),
         "versioning" | "abac" => SettingSummary::on_or_off(document.child_text("Status") == "Enabled", values),
         "object-lock" => SettingSummary::on_or_off(document.child_text("ObjectLockEnabled") == "Enabled", values),
         "lifecycle" | "replication" => {
@@ -90,9 +98,10 @@ pub(super) fn summarize_document(name: &str, root: &str, document: &XmlElement) 
             values,
         ),
         "publicAccessBlock" if (1..document.children.len()).contains(&values.len()) => {
-            SettingSummary { state: t("Partly on"), values }
+            SettingSummary::in_use(t("Partly on"), values)
         }
-        "acl" if values.is_empty() => SettingSummary { state: t("Owner only"), values },
+        "acl" if values.is_empty() => SettingSummary::unused(t("Owner only"), values),
+        "ownershipControls" if values == ["BucketOwnerEnforced"] => SettingSummary::unused(t("Set"), values),
         "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => {
             SettingSummary::from_values_or_not_set(values)
         }

@@ -1,4 +1,4 @@
-//! Facts for a request's access log lines, collected along with its audit entry.
+//! Facts for a request's access log lines and for the list of refusals, collected along with its audit entry.
 
 use cairn_gateway_protocol::error::Code;
 
@@ -20,4 +20,24 @@ pub struct LoggedDeletion {
     pub key: String,
     pub version: Option<String>,
     pub error: Option<Code>,
+}
+
+/// Why a request was refused, kept for a request that is neither logged nor traced. Unlike an audit entry, it costs
+/// almost nothing unless an action is denied.
+#[derive(Default)]
+pub(super) struct RefusalNotes {
+    /// Set if the last action that was evaluated was denied.
+    pub denial: Option<Denial>,
+    pub rejection: Option<Rejection>,
+}
+
+pub(super) struct Denial {
+    pub action: String,
+    pub reason: String,
+}
+
+/// Credentials that no longer work.
+pub(super) struct Rejection {
+    pub user: String,
+    pub cause: String,
 }

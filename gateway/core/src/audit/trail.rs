@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use super::pasted_secrets::{RecordedNames, mask_secrets};
 use super::{AuditLogState, AuditSubject};
-use crate::audit::notes::{AccessLogNotes, LoggedDeletion};
+use crate::audit::notes::{AccessLogNotes, Denial, LoggedDeletion, RefusalNotes, Rejection};
 use crate::identity::CallerIdentity;
 
 /// Maximum number of bytes kept of a client-supplied string. Enough for any object key.
@@ -36,6 +36,8 @@ const MAX_TEXT_LEN: usize = 1_024;
 pub struct AuditTrail {
     state: Option<Arc<Mutex<TrailState>>>,
     access_log_notes: Option<Arc<Mutex<AccessLogNotes>>>,
+    /// Only without `state`.
+    refusal_notes: Option<Arc<Mutex<RefusalNotes>>>,
 }
 
 struct TrailState {
@@ -169,7 +171,28 @@ impl AuditTrail {
             page_error: None,
             failed_keys: None,
         };
-        Self { state: Some(Arc::new(Mutex::new(state))), access_log_notes: None }
+        Self { state: Some(Arc::new(Mutex::new(state))), ..Self::default() }
+    }
+
+    /// Makes a trail that records nothing else keep the reason for a refusal.
+    #[inline]
+    pub fn with_refusal_notes(mut self) -> Self {
+        self.refusal_notes = self.state.is_none().then(Arc::default);
+        self
+    }
+
+    /// Converts the notes of [`Self::with_refusal_notes`] into a trail that is not logged. Returns `None` for a trail
+    /// without such notes.
+    pub fn expand_refusal_notes(&self, request_id: &str) -> Option<Self> {
+        let RefusalNotes { denial, rejection } = std::mem::take(&mut *self.refusal_notes.as_ref()?.lock());
+        let trail = Self::new(None, request_id, None, &HeaderMap::new());
+        if let Some(Denial { action, reason }) = denial {
+            trail.update_entry(|entry| (entry.action, entry.allowed, entry.because) = (action, Some(false), reason));
+        }
+        if let Some(Rejection { user, cause }) = rejection {
+            trail.record_rejected_credentials(RejectedCaller { user, arn: String::new() }, cause);
+        }
+        Some(trail)
     }
 
     fn update_entry(&self, update: impl FnOnce(&mut AuditEntry)) {
@@ -258,6 +281,9 @@ impl AuditTrail {
         if let Some(notes) = &self.access_log_notes {
             notes.lock().rejected_arn = Some(caller.arn.clone());
         }
+        if let Some(notes) = &self.refusal_notes {
+            notes.lock().rejection = Some(Rejection { user: caller.user.clone(), cause: cause.clone() });
+        }
         self.update_entry(|entry| {
             (entry.user, entry.arn) = (caller.user, caller.arn);
             (entry.is_rejected, entry.allowed, entry.because) = (true, Some(false), cause);
@@ -293,10 +319,15 @@ impl AuditTrail {
         if let Some(notes) = self.access_log_notes.as_ref().filter(|_| decision.allowed) {
             notes.lock().by_acl = decision.because == DecisionReason::Acl;
         }
+        let describe_reason = || truncate_text(&decision.because.to_string()).to_owned();
+        if let Some(notes) = &self.refusal_notes {
+            notes.lock().denial =
+                (!decision.allowed).then(|| Denial { action: action.to_owned(), reason: describe_reason() });
+        }
         self.update_entry(|entry| {
             action.clone_into(&mut entry.action);
             entry.allowed = Some(decision.allowed);
-            entry.because = truncate_text(&decision.because.to_string()).to_owned();
+            entry.because = describe_reason();
         });
     }
 
@@ -378,7 +409,7 @@ impl AuditTrail {
             page_error: None,
             failed_keys: None,
         };
-        Self { state: Some(Arc::new(Mutex::new(new_state))), access_log_notes: None }
+        Self { state: Some(Arc::new(Mutex::new(new_state))), ..Self::default() }
     }
 
     /// Like [`Self::record_error`], for an error that is shown on a page instead of being rendered as an error response.

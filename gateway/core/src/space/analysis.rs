@@ -243,8 +243,8 @@ impl<'a> SpaceAnalysis<'a> {
             SpaceKind::DeletedBuckets => "Purge deleted buckets with `cairn bucket purge`.",
             SpaceKind::Uploads => "Abort unfinished uploads with `cairn rm --incomplete` or a lifecycle rule.",
             SpaceKind::OtherFiles => {
-                "Remove other programs' files. Cairn's logs and ballast count too, as do deleted chunks without hole \
-                 punching."
+                "Remove other programs' files from the disks' file systems. This size includes Cairn's own logs and \
+                 reserved space, which you must leave in place."
             }
             SpaceKind::MinioFiles => "Verify the import, and then delete them as docs/guide/migration.md shows.",
             SpaceKind::Garbage if self.is_backup_running => "A running backup keeps the garbage until it ends.",

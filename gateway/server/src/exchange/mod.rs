@@ -12,13 +12,14 @@ use std::time::Instant;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_core::audit::AuditTrail;
+use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::routing::extract::require_extension;
 use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::origin::RemotePeer;
 use cairn_storage_base::request_context::{RequestId, TaskRequestContext};
-use http::{HeaderMap, Response, request};
+use http::{HeaderMap, Response, StatusCode, request};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::render::ErrorFormat;
@@ -70,6 +71,8 @@ pub(crate) struct ExchangeFacts {
     pub kind: Option<ReadOrWrite>,
     /// Set only after authentication, to keep arbitrary bucket names out of the log.
     pub bucket: String,
+    /// Set for S3 requests, once they are authenticated.
+    pub caller: Option<Caller>,
     /// The `Resource` of an error response.
     pub resource: String,
     pub error_format: ErrorFormat,
@@ -108,13 +111,17 @@ impl Exchange {
                 TaskRequestContext::with_tracing(id, started),
                 audit.begin_trail_even_without_log(id.as_str(), peer, headers, proxies),
             ),
-            false => (TaskRequestContext::new(id), audit.begin_trail(id.as_str(), peer, headers, proxies)),
+            false => (
+                TaskRequestContext::new(id),
+                audit.begin_trail(id.as_str(), peer, headers, proxies).with_refusal_notes(),
+            ),
         };
         let facts = ExchangeFacts {
             trail,
             operation: "Unknown",
             kind: None,
             bucket: String::new(),
+            caller: None,
             resource: path.to_owned(),
             error_format: ErrorFormat::Xml,
             error: None,
@@ -182,6 +189,8 @@ impl Drop for ExchangeState {
         facts.trail.record_operation(facts.operation);
         if let Some(breakdown) = self.context.time_breakdown() {
             trace::publish_trace(&self.server.gateway, facts, &breakdown, self.context.last_failure());
+        } else if let Some(error) = facts.error.as_ref().filter(|error| error.code.status() == StatusCode::FORBIDDEN) {
+            trace::record_untraced_refusal(&self.server.gateway, facts, self.context.id, error.code);
         }
     }
 }

@@ -73,6 +73,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
         // All certificates of a user share one rate limit. No access key contains a space, so this cannot collide.
         auth.access_key = format!("certificate {}", auth.caller.id);
     }
+    exchange.lock_facts().caller = Some(auth.caller.clone());
     authenticate::charge_rate_limit(server, &auth.caller, &auth.access_key, head)?;
 
     // Route again if authentication added headers from a presigned query, such as the copy source.

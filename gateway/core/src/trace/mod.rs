@@ -2,6 +2,8 @@
 //!
 //! No request waits for a viewer. Each viewer has a bounded queue, and what does not fit is counted as lost.
 
+mod recent;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,6 +11,8 @@ use cairn_gateway_admin_types::trace::TracedRequest;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
+
+pub use self::recent::{RecentRequests, RecentRequestsView};
 
 const MAX_VIEWERS: usize = 8;
 /// The requests that may wait for one viewer. Each takes about 500 bytes, and at most 10 KiB.
@@ -29,7 +33,7 @@ pub struct TraceFilter {
 }
 
 impl TraceFilter {
-    fn matches(&self, request: &TracedRequest) -> bool {
+    pub fn matches(&self, request: &TracedRequest) -> bool {
         (!self.errors_only || request.reason.is_some())
             && request.duration_us >= self.min_duration_us
             && self.bucket.as_ref().is_none_or(|bucket| *bucket == request.bucket)
@@ -46,6 +50,7 @@ struct TraceSubscribers {
     all: RwLock<Vec<Arc<TraceSubscriber>>>,
     /// Whether `all` has any. Every request reads this, so it needs no lock.
     is_active: AtomicBool,
+    recent: RecentRequests,
 }
 
 struct TraceSubscriber {
@@ -58,11 +63,16 @@ impl RequestTracer {
     /// Whether a request that begins now must be traced.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.0.is_active.load(Ordering::Relaxed)
+        self.0.is_active.load(Ordering::Relaxed) || self.0.recent.is_watched()
+    }
+
+    pub fn recent(&self) -> &RecentRequests {
+        &self.0.recent
     }
 
     pub fn publish(&self, request: TracedRequest) {
         let request = Arc::new(request);
+        self.0.recent.record(&request);
         for viewer in self.0.all.read().iter().filter(|viewer| viewer.filter.matches(&request)) {
             if viewer.queue.try_send(request.clone()).is_err() {
                 viewer.lost_count.fetch_add(1, Ordering::Relaxed);
