@@ -141,6 +141,7 @@ def sites(tmp_path):
         target.kill()
 
 
+@pytest.mark.full
 def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chromium, sites, tmp_path):
     source, target = sites
     for bucket, own in itertools.product(["invoices", "photos"], sites):
