@@ -43,6 +43,8 @@ MASK = re.compile("|".join(f"(?:{pattern})" for pattern in IDS_AND_TIMES))
 # These describe the process or its disks. JSON must keep its fields, and other bodies are not compared.
 MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|scrub|site|config)[\w/]*)")
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
+# The console's pages and files that this release has redesigned. Their statuses and headers are still compared.
+REDESIGNED_PAGES = re.compile(r"/_cairn/console/(objects|settings|users?|keys|assets/console\.css)\?.*")
 
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
 EXPECTED = []
@@ -57,6 +59,7 @@ ADDED_TEXT = {
     "own-buckets": re.compile(r'own-buckets, |,"own_buckets":true'),
     "inline-limit": re.compile(r'inline-limit, |,"inline_limit":"auto"'),
     "InvalidBucketName": re.compile(r"(?<=is not valid\.) A bucket name [^<\"]+"),
+    "**Requests** page": re.compile(r'<a href="/_cairn/console/requests">\w+</a>'),
     "S3 Users": re.compile(r" For an LDAP or OpenID Connect group of this name, name the policy [^ ]+\."),
 }
 
@@ -114,6 +117,7 @@ def difference(request, old, new):
         before, after = ({field.split(":")[0] for field in fields(json.loads(it.body), "")} for it in (old, new))
         if lost := {field for field in before - after if "[]" not in field}:
             return f"lost fields {lost}"
+    is_measured = is_measured or REDESIGNED_PAGES.fullmatch(target)
     for before, after in zip(comparable(request, old, is_measured), comparable(request, new, is_measured), strict=True):
         if before != after:
             before, after = str(before), str(after)
