@@ -7,7 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::{confirm::require_typed_yes, outln};
+use cairn_cli_common::confirm::{format_count, require_typed_yes};
+use cairn_cli_common::outln;
 use cairn_cli_restore::{NewNodeSettings, OperatorKeys, RestoreArgs};
 use cairn_storage::node::{
     MetadataMove, MetadataMoveKind, PlannedRecovery, PlannedSalvage, RecoveryPlan, SalvageReport,
@@ -54,12 +55,12 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
     let [directory] = &found[..] else { bail!("name one data directory, not a range") };
     let report = cairn_storage::node::rebuild_index(directory)?;
     outln!(
-        "{}: {} chunks of {} bytes found in {} segments; {} torn records skipped",
+        "{}: {} ({} bytes in total) found in {}; {} skipped",
         directory.display(),
-        report.records,
+        format_count(report.records, "chunk"),
         report.bytes,
-        report.segments,
-        report.torn
+        format_count(report.segments, "segment file"),
+        format_count(report.torn, "partly written record")
     );
     for segment in &report.unreadable_segments {
         outln!("segment {segment} cannot be read: its header is damaged, so its chunks are lost");
@@ -87,7 +88,7 @@ pub fn move_metadata(arguments: &MoveMetadataArgs) -> Result<()> {
         match planned_move.kind() {
             MetadataMoveKind::Copy { bytes } => outln!("{directory}: {} to move", ByteSize(*bytes)),
             MetadataMoveKind::Adopt if planned_move.is_relink() => {
-                outln!("{directory}: found the metadata directory of its lost link")
+                outln!("{directory}: the link to its metadata directory is missing, but the directory was found")
             }
             MetadataMoveKind::Adopt => outln!("{directory}: nothing to copy"),
             MetadataMoveKind::Replace { why: reason } => outln!("{directory}: {reason}"),
@@ -167,7 +168,7 @@ fn print_salvage_plan(salvage: &SalvageReport) {
     match salvage.lost_records {
         0 => outln!("  No acknowledged write is lost."),
         lost => outln!(
-            "  The last {lost} records cannot be read; a write takes about eight. What remains: {}.\n  \
+            "  The last {lost} records cannot be read (one write is about eight records). What remains: {}.\n  \
              Later uploads are lost, and later deletes and changes are undone.\n  \
              An object that comes back is unreadable if its space was already freed; `cairn fsck` names those.",
             describe_last_write(salvage.last_write_ms, now_ms())

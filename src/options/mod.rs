@@ -403,7 +403,7 @@ pub struct SettingArgs {
     #[arg(long, env = "CAIRN_VAULT_URL", value_name = "URL", help_heading = section::ENCRYPTION)]
     pub vault_url: Option<String>,
 
-    /// File (mode 0600) with the Vault token, instead of `CAIRN_VAULT_TOKEN`
+    /// File (mode 0600 or 0640) with the Vault token, instead of `CAIRN_VAULT_TOKEN`
     ///
     /// Changes to the file take effect without a restart.
     #[arg(long, env = "CAIRN_VAULT_TOKEN_FILE", value_name = "FILE", help_heading = section::ENCRYPTION)]

@@ -76,7 +76,8 @@ async fn in_full_corrupt_and_unreachable_copies_are_explained_found_and_repaired
     })
     .await;
     let (_, output) = cluster.run_cli(&["explain", "s3://checked/a/key +ü"]).await;
-    assert!(output.contains("unreachable") && output.contains("chunks down to one copy"), "{output}");
+    let names_last_copies = output.contains("chunks down to one copy") || output.contains("1 chunk down to one copy");
+    assert!(output.contains("unreachable") && names_last_copies, "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

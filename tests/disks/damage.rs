@@ -240,7 +240,8 @@ async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
     eventually("both are queued", WAIT_TIMEOUT, async || cli_json(&server, &["status"]).await["queued_repairs"] == 2)
         .await;
     let status = cli_stdout(&server, &["status"]).await;
-    assert!(!status.contains("too few copies") && !status.contains("chunks to repair"), "{status}");
+    assert!(!status.contains("too few copies"), "{status}");
+    assert!(!status.contains("chunks to repair") && !status.contains("chunk to repair"), "{status}");
 
     s3.delete(BUCKET, "plain").await;
     assert!(wait_for_status(&server, "1 chunk is lost").await.contains("is degraded"));

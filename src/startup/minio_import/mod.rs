@@ -205,7 +205,7 @@ impl MinioImport {
                 tracing::error!(
                     failures,
                     "not serving, because the import has failures; remove their causes and restart, or restart with \
-                     --import-minio accept-failures (CAIRN_IMPORT_MINIO) to serve without what they name"
+                     --import-minio accept-failures (CAIRN_IMPORT_MINIO) to serve without the items that failed"
                 );
                 return std::future::pending().await;
             }

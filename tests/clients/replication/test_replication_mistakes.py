@@ -127,4 +127,4 @@ def test_standby_keeps_a_pause_and_fails_if_the_replication_key_is_wrong(pair):
     assert primary.backlog(bucket)["paused"]
 
     primary.command("key", "set", LINK.access_key, "--new-secret")
-    assert "objects cannot follow" in refusal(primary, *STANDBY, "--overwrite")
+    assert "objects cannot be replicated" in refusal(primary, *STANDBY, "--overwrite")

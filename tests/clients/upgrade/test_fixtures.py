@@ -145,7 +145,7 @@ def test_the_unfinished_restore_in_a_fixture_continues(tmp_path, level):
         checked = run(BINARY, "fsck", "--endpoint", store.process.url, env=os.environ | store.environment, ok=False)
         report = checked.stdout + checked.stderr
         assert "cairn restore REPOSITORY --chunks" in report
-        assert ("chunks are awaited" in report) == (level >= 7)
+        assert ("yet to be restored from a backup" in report) == (level >= 7)
         store.cairn("restore", tmp_path / "backup", "--chunks")
         check(store, json.loads((tmp_path / "ids.json").read_text()), level)
     finally:

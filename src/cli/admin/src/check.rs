@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::format_count;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, json::print_json_or_text, terminal::print_or_exit};
 use cairn_gateway_admin_types::chunks::{self, ObjectPlacement};
@@ -145,7 +146,7 @@ fn render_placement(
             let placement_note = match (home, *form == chunk.form) {
                 (true, _) => "",
                 (false, true) => " (to be moved to its assigned disk)",
-                (false, false) => " (another form; being converted)",
+                (false, false) => " (being converted to the current redundancy scheme)",
             };
             let shard = shard.zip(form.as_ref()).map(|(index, form)| format!("shard {index} of {form} on "));
             let node = node.map_or("?".to_owned(), |node| node.to_string());
@@ -157,8 +158,8 @@ fn render_placement(
     let at_risk = if is_coded { "left without redundancy" } else { "down to one copy" };
     for chunks::NodeLoss { node, lost, last_copy, groups } in nodes {
         let mut effects = Vec::new();
-        effects.extend((*lost > 0).then(|| format!("{lost} chunks LOST")));
-        effects.extend((*last_copy > 0).then(|| format!("{last_copy} chunks {at_risk}")));
+        effects.extend((*lost > 0).then(|| format!("{} LOST", format_count(*lost, "chunk"))));
+        effects.extend((*last_copy > 0).then(|| format!("{} {at_risk}", format_count(*last_copy, "chunk"))));
         effects.extend(groups.iter().map(|group| format!("metadata group {group} stops")));
         let effects = if effects.is_empty() { "no impact".to_owned() } else { effects.join(", ") };
         out += &format!("  {node:<20}{effects}\n");

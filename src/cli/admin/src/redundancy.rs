@@ -73,14 +73,14 @@ fn describe_estimate(change: &LayoutChangeCost, placement: Option<&str>, name: &
     )];
     if name == "redundancy" {
         lines.push(format!(
-            "As {value}, they take about {} on the disks instead of {}. Short chunks always stay copies.",
+            "As {value}, they take about {} on the disks instead of {}. Small chunks are still stored as copies.",
             ByteSize(change.disk_bytes_after),
             ByteSize(change.disk_bytes_before),
         ));
     }
     let needed = ByteSize(change.needed_free_bytes);
     let free = change.free_bytes.map(ByteSize);
-    let available = free.map(|free| format!("; moves may use {free}")).unwrap_or_default();
+    let available = free.map(|free| format!("; {free} is available for moving data")).unwrap_or_default();
     lines.push(match needed.as_u64() {
         0 => format!("This needs free space only for the chunks in transit{available}."),
         _ => format!("This needs up to {needed} of free space{available}."),

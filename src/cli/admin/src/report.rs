@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::format_count;
+use cairn_cli_common::confirm::{format_count, format_count_as};
 use cairn_gateway_admin_types::status::{
     ConversionProgress, EventQueue, Health, HealthReport, RefusedNode, ReportedBackup, SpaceTotals,
 };
@@ -29,7 +29,8 @@ pub(crate) fn render_status(status: &HealthReport) -> String {
     out += &render_space_holders(&status.space_holders);
     out += &render_progress(status);
     for EventQueue { target, waiting, lost } in status.events.iter().filter(|queue| queue.waiting + queue.lost > 0) {
-        out += &format!("\n{waiting} events are queued for {target}; {lost} were lost\n");
+        let waiting = format_count_as(*waiting, "event is", "events are");
+        out += &format!("\n{waiting} queued for {target}; {} lost\n", format_count_as(*lost, "was", "were"));
     }
     if !status.replication.is_empty() {
         out += "\n";
@@ -198,7 +199,8 @@ fn render_progress(status: &HealthReport) -> String {
     if repairs + misplaced > 0 {
         let eta_note =
             status.seconds_left.map(|seconds| format!(", about {} left", format_seconds(seconds))).unwrap_or_default();
-        out += &format!("\n{repairs} chunks to repair, {misplaced} to move; {settled_per_minute} a minute{eta_note}\n");
+        let repairs = format_count(repairs, "chunk");
+        out += &format!("\n{repairs} to repair, {misplaced} to move; {settled_per_minute} a minute{eta_note}\n");
     }
     if let Some(ConversionProgress { to, retiring, pieces_left }) = &status.conversion {
         let from = if retiring.is_empty() { "copies".to_owned() } else { retiring.join(" and ") };

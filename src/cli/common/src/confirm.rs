@@ -75,11 +75,16 @@ pub fn prompt_line(prompt: &str) -> io::Result<String> {
 
 /// Formats a number with thousands separators, and a noun that has a regular plural.
 pub fn format_count(number: u64, noun: &str) -> String {
+    format_count_as(number, noun, &format!("{noun}s"))
+}
+
+/// Formats a number with thousands separators, and the words that agree with it: `1 copy is`, `2 copies are`.
+pub fn format_count_as(number: u64, singular: &str, plural: &str) -> String {
     let mut digits = number.to_string();
     for position in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(position, ',');
     }
-    format!("{digits} {noun}{}", if number == 1 { "" } else { "s" })
+    format!("{digits} {}", if number == 1 { singular } else { plural })
 }
 
 #[cfg(test)]
@@ -90,6 +95,8 @@ mod tests {
     fn a_count_has_separators_and_a_plural() {
         let counts = [0, 1, 999, 1_000, 123_456, 1_234_567].map(|number| format_count(number, "key"));
         assert_eq!(counts, ["0 keys", "1 key", "999 keys", "1,000 keys", "123,456 keys", "1,234,567 keys"]);
+        let copies = [1, 1_000].map(|number| format_count_as(number, "copy is", "copies are"));
+        assert_eq!(copies, ["1 copy is", "1,000 copies are"]);
     }
 
     #[test]

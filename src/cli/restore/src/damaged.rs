@@ -75,7 +75,8 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     )?;
     ensure!(
         unreachable == 0,
-        "{unreachable} chunks could not be checked, because their disks are down; see `cairn status{flags}`"
+        "{} could not be checked, because disks are down; see `cairn status{flags}`",
+        format_count(unreachable, "chunk")
     );
     ensure_metadata_intact(&metadata_faults, &flags)
 }

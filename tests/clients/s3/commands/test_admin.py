@@ -126,7 +126,8 @@ def test_the_commands_speak_https_with_whom_they_trust(cluster, directory, tls):
     both.write_text((directory / "theirs.pem").read_text() + (directory / "ours.pem").read_text())
     assert status(cluster, tls[0], CAIRN_CA=str(both)).stdout
     cairn(cluster, "health", f"{tls[0]}/_cairn/health/ready", "--ca", directory / "ours.pem")
-    assert "chunks are referenced" in cairn(cluster, "fsck", "--endpoint", tls[0], "--ca", both, ok=None).stdout
+    report = cairn(cluster, "fsck", "--endpoint", tls[0], "--ca", both, ok=None).stdout
+    assert re.search("(chunk is|chunks are) referenced", report)
 
 
 @pytest.mark.parametrize("trust", ["theirs.pem", None])

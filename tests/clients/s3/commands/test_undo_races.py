@@ -41,7 +41,7 @@ def test_an_undeleted_bucket_keeps_the_objects_that_clients_write_at_once(cairn,
     write_before_restores(proxy, b, new)
     cairn("bucket", "undelete", b)
     assert b.contents() == old | new and list(cairn.snapshots(b)) == ["before-delete"]
-    assert "lacks no object" in cairn("snapshot", "restore", b, "before-delete", "--missing-only")
+    assert "still has every object" in cairn("snapshot", "restore", b, "before-delete", "--missing-only")
 
 
 def interrupt_rb(cairn, bucket, proxy):

@@ -154,7 +154,8 @@ impl ChangePlanner<'_> {
         ensure!(!old.is_root, "{path}: the root user cannot be declared");
         ensure!(
             !desired.is_policy_only || existing.is_none_or(|user| user.is_policy_only),
-            "{path}.policy_only: the user exists without it; remove the user first, or this setting"
+            "{path}.policy_only: the user already exists without this setting, which applies only to new users; \
+             remove the user first, or remove the setting"
         );
         for policy in desired.policies.iter().flatten() {
             let exists = declared.policies.contains_key(policy) || current.policies.contains_key(policy);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::{format_count, format_count_as};
 use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -128,21 +129,27 @@ impl FsckResults {
             out += &format!("damaged: {object}\n");
         }
         if self.damaged.len() > MAX_PRINTED_FINDINGS {
-            out +=
-                &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - MAX_PRINTED_FINDINGS);
+            let more = format_count((self.damaged.len() - MAX_PRINTED_FINDINGS) as u64, "more object");
+            out += &format!("and {more}; use `--json` to list all\n");
         }
         if self.may_have_more_damage {
             out += "More objects may be damaged than could be listed.\n";
         }
-        out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
+        let chunks = format_count_as(self.chunks, "chunk is", "chunks are");
+        let copies = format_count_as(self.copies, "chunk copy is", "chunk copies are");
+        out += &format!("{chunks} referenced, {copies} on the disks.\n");
         let garbage = ByteSize(self.garbage_bytes);
-        out += &format!("{} chunk copies ({garbage} in total) await garbage collection, ", self.garbage_chunks);
-        out += &format!("{} are moving to other disks.\n", self.misplaced);
+        let garbage_copies = format_count_as(self.garbage_chunks, "chunk copy awaits", "chunk copies await");
+        out += &format!("{garbage_copies} garbage collection ({garbage} in total), ");
+        out += &format!("{} moving to other disks.\n", format_count_as(self.misplaced, "is", "are"));
         if self.unreachable_copies > 0 {
-            out += &format!("{} copies could not be checked: their disks are down.\n", self.unreachable_copies);
+            let copies = format_count_as(self.unreachable_copies, "copy", "copies");
+            let cause = if self.unreachable_copies == 1 { "its disk is down" } else { "their disks are down" };
+            out += &format!("{copies} could not be checked: {cause}.\n");
         }
         if self.awaited_chunks > 0 {
-            out += &format!("{} chunks are awaited from a backup: ", self.awaited_chunks);
+            let chunks = format_count_as(self.awaited_chunks, "chunk has", "chunks have");
+            out += &format!("{chunks} yet to be restored from a backup: ");
             out += "run `cairn restore REPOSITORY --chunks`, unless it is running.\n";
         }
         for (problem, count) in &self.problems {
@@ -233,7 +240,7 @@ mod tests {
         assert!(results.is_clean() && results.render(false).contains("Clean."));
         assert_eq!((results.chunks, results.copies), (5, 15));
         results.add_page(from_json(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
-        assert!(!results.is_clean() && results.render(false).contains("1 copies could not be checked"));
+        assert!(!results.is_clean() && results.render(false).contains("1 copy could not be checked"));
         results.add_page(
             from_json(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
             true,

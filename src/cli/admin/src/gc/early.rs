@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
+use cairn_cli_common::confirm::{format_count, format_count_as, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, json::print_json_or_text, outln};
 use cairn_gateway_admin_types::chunks::{DeletedSize, EarlyCollection, GarbageReport, GroupCollection, RunState};
@@ -104,10 +104,8 @@ async fn run_group_gc_and_wait(endpoint: &AdminEndpoint, spinner: &ProgressBar) 
         if let Some(problems) = progress.record_poll_for_final_problems(&state, Instant::now()) {
             return Ok(problems);
         }
-        spinner.set_message(format!(
-            "Metadata: waiting to collect {}",
-            format_count(progress.pending, "deleted manifest")
-        ));
+        let pending = format_count_as(progress.pending, "deleted object or part", "deleted objects or parts");
+        spinner.set_message(format!("Metadata: waiting to collect {pending}"));
         tokio::time::sleep(POLL_INTERVAL).await;
         state = endpoint.call_with_long_timeout(routes::early_gc()).await?;
     }

@@ -150,10 +150,10 @@ fn render_gc_status(status: &GarbageReport) -> String {
     let format_ms = |ms| humantime::format_duration(Duration::from_millis(ms));
     let garbage_manifests: Option<u64> = status.groups.iter().map(|group| group.garbage_manifests).sum();
     let mut out = format!(
-        "Grace time         {}{}\nDeleted manifests  {} (chunk lists of deleted objects), kept for {}; \
-         then their chunks stay marked as garbage for {} before they are freed\n\n",
+        "Grace time         {}{}\nDeleted objects    {} waiting (each part of a multipart upload counts); \
+         each is kept for {}, then its chunks stay marked as garbage for {} before they are freed\n\n",
         format_ms(status.grace_ms),
-        if status.pressure { " (under pressure)" } else { "" },
+        if status.pressure { " (shortened, because a disk is nearly full)" } else { "" },
         garbage_manifests.map_or("?".to_owned(), |garbage_manifests| garbage_manifests.to_string()),
         format_ms(status.manifest_grace_ms),
         format_ms(status.chunk_grace_ms),

@@ -173,7 +173,9 @@ impl RewindRun<'_> {
             return self.output.print_text_or_json(&[], &self.json_summary(totals, dry_run));
         }
         let mut lines = vec![match (totals.is_empty(), dry_run) {
-            (true, _) if self.missing_only => format!("{target} lacks no object of {to}; nothing was changed."),
+            (true, _) if self.missing_only => {
+                format!("{target} still has every object that it had at {to}; nothing was changed.")
+            }
             (true, _) => format!("{target} already matches {to}; nothing was changed."),
             (false, true) => format!("{}. This was a dry run; nothing was changed.", totals.describe(true)),
             (false, false) => format!("{}.", totals.describe(false)),

@@ -15,7 +15,8 @@ pub(super) async fn confirm_user_removal(endpoint: &AdminEndpoint, name: &str, y
             format_count(details.keys.len() as u64 + u64::from(!details.user.access_key.is_empty()), "access key")
         });
     require_typed_yes(&format!(
-        "This removes the user {name} and {keys}, and cannot be undone. `cairn user disable` can."
+        "This removes the user {name} and {keys}, and cannot be undone. To only block access, use \
+         `cairn user disable`."
     ))
 }
 

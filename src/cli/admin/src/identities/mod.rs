@@ -9,6 +9,7 @@ mod output;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::confirm::format_count_as;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::print_or_exit};
 use cairn_gateway_admin_types::call::{AdminCall, RawBody};
@@ -272,7 +273,8 @@ async fn reseal_secrets_and_print_summary(endpoint: &AdminEndpoint, replace_lost
         }
         ensure!(
             idle_batches < MAX_IDLE_BATCHES,
-            "{sealed} secrets were re-encrypted; others are being changed concurrently, so run the command again"
+            "{} re-encrypted; others are being changed concurrently, so run the command again",
+            format_count_as(sealed, "secret was", "secrets were")
         );
     };
     let locked = last_batch.locked;
@@ -289,11 +291,13 @@ async fn reseal_secrets_and_print_summary(endpoint: &AdminEndpoint, replace_lost
         errln!("Warning: {BACKUP_WARNING}");
         summary["backup_warning"] = BACKUP_WARNING.into();
     }
-    print_json_or_text(endpoint, &summary, || outln!("{sealed} secrets were re-encrypted."));
+    let secrets = format_count_as(sealed, "secret was", "secrets were");
+    print_json_or_text(endpoint, &summary, || outln!("{secrets} re-encrypted."));
     ensure!(
         locked == 0,
-        "{locked} secrets are sealed under a master key that the server does not have, or damaged: {}. Add that key to the \
+        "{} damaged, or encrypted under a master key that the server does not have: {}. Add that key to the \
          master keys. If it is lost, issue new access keys, and give buckets new keys with --replace-lost",
+        format_count_as(locked, "secret is", "secrets are"),
         output::join_names(&last_batch.locked_keys)
     );
     Ok(())

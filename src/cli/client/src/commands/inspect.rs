@@ -181,9 +181,9 @@ pub async fn run_find(session: &ClientSession, args: FindArgs) -> Result<()> {
             false => {}
             true if !prints_raw => session.out.print_result(&path, &entry_to_json(&folder, &entry)),
             // A path with a NUL would be read as two paths, the second chosen by whoever wrote the object key.
-            true if path.contains('\0') => {
-                session.out.print_error_and_set_status(&anyhow::anyhow!("{path} has a zero byte; use --json"))
-            }
+            true if path.contains('\0') => session
+                .out
+                .print_error_and_set_status(&anyhow::anyhow!("{path} has a NUL character in its name; use --json")),
             true => session.out.write_to_stdout((path + "\0").as_bytes()),
         }
     }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::{BackupIndex, Repository};
 use cairn_cli_backup::task::retry_transient;
+use cairn_cli_common::confirm::format_count_as;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{json::print_json_or_text, outln};
 use cairn_gateway_admin_types::routes;
@@ -58,8 +59,8 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
         if !arguments.allow_missing {
             faults.fail_if_any(
                 &fault_heading,
-                "All other keys are restored, and the bucket is still closed. Repair the repository and repeat the \
-                 restore, or repeat it with --allow-missing to finish without that data.",
+                "All other keys are restored, and the bucket is still closed to S3 requests. Repair the repository \
+                 and repeat the restore, or repeat it with --allow-missing to finish without that data.",
             )?;
         }
         restorer
@@ -85,7 +86,8 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name:
     });
     print_json_or_text(endpoint, &report, || {
         outln!("Restored bucket {name} from backup {} of {}.", index.name, index.formatted_time());
-        outln!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
+        let written = format_count_as(versions, "version or delete marker", "versions and delete markers");
+        outln!("This run wrote {written} ({}).", ByteSize(bytes));
         if faults.count() > 0 {
             outln!("The restore is partial: it lacks {} of the backup's versions or annotations.", faults.count());
         }
@@ -104,8 +106,8 @@ pub async fn abandon(arguments: &RestoreArgs, old_name: &str) -> Result<()> {
     arguments.endpoint.call(routes::abandon_restore(name)).await?;
     print_json_or_text(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
         outln!(
-            "Bucket {name} is open, and incomplete. It may lack versions, its quota, and its versioning, Object Lock, \
-             lifecycle and inventory settings."
+            "Bucket {name} now accepts S3 requests, but is incomplete. It may lack versions, its quota, and its \
+             versioning, Object Lock, lifecycle and inventory settings."
         );
     });
     Ok(())

@@ -10,6 +10,7 @@ use cairn_cli_backup::contents::BackupDamage;
 use cairn_cli_backup::progress::ByteProgress;
 use cairn_cli_backup::repository::{BackupIndex, Repository, RepositoryFault, RestoreChunkQueue};
 use cairn_cli_backup::task::{is_transient, retry_transient, run_as_task};
+use cairn_cli_common::confirm::format_count;
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::errln;
 use cairn_gateway_admin_types::backup::RestoreCheckPage;
@@ -124,8 +125,8 @@ impl<'a> ChunkRestoreTarget<'a> {
         }
         bail!(
             "some disks are down or keep failing to store chunks; check that each works and has free space \
-             (`cairn status` shows that for a running cluster), then repeat the restore; this run stored {} chunks",
-            totals.stored
+             (`cairn status` shows that for a running cluster), then repeat the restore; this run stored {}",
+            format_count(totals.stored, "chunk")
         )
     }
 

@@ -116,8 +116,9 @@ async fn warn_or_fail_on_losses(
     let heading = format!("objects of backup {} whose data is missing or damaged", index.name);
     let mut list_advice = "`cairn backup ls --damaged --read-data` lists them all.".to_owned();
     if has_unlisted && arguments.chunks {
-        list_advice += "\nA chunk without a listed object may belong to one that was written after the backup, so that no \
-                 repository has it. First run `cairn status` and `cairn fsck`, and bring back any disks that are down.";
+        list_advice += "\nA chunk without a listed object may belong to an object that was written after the backup, \
+                 and is then in no repository. First run `cairn status` and `cairn fsck`, and bring back any disks \
+                 that are down.";
     }
     if arguments.allow_missing {
         let advice = "Such objects are listed in the new cluster, but cannot be read. Delete them, or heal them from \

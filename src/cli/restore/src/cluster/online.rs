@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::contents::BackupDamage;
 use cairn_cli_backup::repository::Repository;
-use cairn_cli_common::confirm::{format_count, needs_confirmation, require_typed_yes_async};
+use cairn_cli_common::confirm::{format_count, format_count_as, needs_confirmation, require_typed_yes_async};
 use cairn_cli_common::{errln, json::print_json_or_text, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::HealthReport;
@@ -31,9 +31,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     );
     let index = repository.read_index_or_newest(Some(arguments.backup.as_deref().unwrap_or(&backup))).await?;
     if index.name != backup {
-        errln!(
-            "warning: the cluster keeps the objects of backup {backup}; only their chunks are sought in {repository}"
-        );
+        errln!("warning: the cluster keeps the objects of backup {backup}; only their data is taken from {repository}");
     }
     // The first step may have used another repository, other credentials or an older release.
     repository.hold_backup_or_warn(&index.name, &status.cluster).await?;
@@ -64,7 +62,7 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     print_json_or_text(endpoint, &report, || {
         outln!("Restored {} ({}) of backup {backup}.", format_count(stored, "chunk"), ByteSize(bytes));
         match lost {
-            0 => outln!("All {complete} chunks are on their disks."),
+            0 => outln!("No chunk is missing: {} on the disks.", format_count_as(complete, "is", "are")),
             lost => outln!("The restore is partial: it lacks {}.", format_count(lost, "chunk")),
         }
     });

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::BackupIndex;
-use cairn_cli_common::confirm::{format_count, shell_quote};
+use cairn_cli_common::confirm::{format_count, format_count_as, shell_quote};
 use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{json::print_json_or_text, outln};
 use cairn_storage::cluster::secret::{ROOT_CREDENTIALS_FILE, SECRET_FILE};
@@ -68,7 +68,7 @@ impl ClusterRestoreSummary {
             );
             match self.not_restored {
                 0 if self.metadata_only => {}
-                0 => outln!("All {chunks} chunks are on their disks."),
+                0 => outln!("No chunk is missing: {} on the disks.", format_count_as(*chunks, "is", "are")),
                 lost => outln!("The restore is partial: {lost} of the backup's objects or buckets are missing."),
             }
             self.print_warnings();
@@ -84,19 +84,19 @@ impl ClusterRestoreSummary {
         }
         if !self.replication_disabled.is_empty() {
             let buckets = format_bucket_list(&self.replication_disabled);
-            let dropped = self.replication_dropped;
-            outln!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
+            let dropped = format_count_as(self.replication_dropped, "queued entry was", "queued entries were");
+            outln!("Replication rules were disabled, and {dropped} dropped, in: {buckets}");
         }
         if self.queued_events > 0 {
             outln!(
-                "{} events are queued. A server with their targets delivers them, possibly for the second time.",
-                self.queued_events
+                "{} queued. A server with the same event targets delivers queued events, possibly for the second time.",
+                format_count_as(self.queued_events, "event is", "events are")
             );
         }
         if self.locked_keys > 0 {
             outln!(
-                "{} secret keys or bucket keys cannot be decrypted. `cairn key rotate` lists them.",
-                self.locked_keys
+                "{} cannot be decrypted. `cairn key rotate` shows which.",
+                format_count_as(self.locked_keys, "secret key or bucket key", "secret keys or bucket keys")
             );
         }
     }

@@ -41,7 +41,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::confirm::needs_confirmation;
+use cairn_cli_common::confirm::{format_count, needs_confirmation};
 use cairn_cli_common::errln;
 use cairn_cli_common::json::print_json_or_text;
 use cairn_cli_common::store::{RemoteStore, StoreProduct, error_status, s3_error_code};
@@ -146,7 +146,9 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     let verb = if options.dry_run { "would" } else { "could" };
     ensure!(
         failed == 0,
-        "{failed} keys, settings, buckets or identities {verb} not be imported, or exist only in the target"
+        "{} (keys, settings, buckets or identities) {verb} not be imported, or {} only in the target",
+        format_count(failed, "item"),
+        if failed == 1 { "exists" } else { "exist" }
     );
     ensure!(
         report_totals.is_none_or(|report_totals| report_totals.differences == 0),

@@ -1,5 +1,6 @@
 //! Prints the result of an import as text.
 
+use cairn_cli_common::confirm::format_count;
 use cairn_cli_common::outln;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -15,6 +16,7 @@ pub(super) fn print(
     report_totals: Option<&ImportReportTotals>,
 ) {
     let count = |count: &AtomicU64| HumanCount(count.load(Relaxed));
+    let versions = |count: &AtomicU64| format_count(count.load(Relaxed), "version");
     if let Some(planned) = &counts.dry_run_plan {
         let lines = planned.lines();
         outln!(
@@ -32,19 +34,24 @@ pub(super) fn print(
     outln!("Buckets          {}", count(&counts.buckets));
     outln!("Keys             {}", count(&counts.keys));
     outln!("Already present  {}", count(&counts.unchanged));
-    outln!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
-    outln!("Updated          {} versions", count(&counts.updated));
+    outln!("Copied           {}, {}", versions(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
+    outln!("Updated          {}", versions(&counts.updated));
     if checked_for_damage {
-        outln!("Repaired         {} versions", count(&counts.repaired));
+        outln!("Repaired         {}", versions(&counts.repaired));
     }
     outln!("Newer in target  {}", count(&counts.newer_in_target));
     if counts.only_in_target.load(Relaxed) > 0 {
-        outln!("Only in target   {} objects; --delete --dry-run lists them", count(&counts.only_in_target));
+        let objects = format_count(counts.only_in_target.load(Relaxed), "object");
+        outln!("Only in target   {objects}; --delete --dry-run lists them");
     }
     outln!("Deleted          {}", count(&counts.deleted));
     outln!("Failed           {}", count(&counts.failed));
     if let Some(report_totals) = report_totals {
-        outln!("Compared         {} versions, {}", HumanCount(report_totals.versions), HumanBytes(report_totals.bytes));
+        outln!(
+            "Compared         {}, {}",
+            format_count(report_totals.versions, "version"),
+            HumanBytes(report_totals.bytes)
+        );
         outln!("Differences      {}", HumanCount(report_totals.differences));
     }
     for problem in &*counts.problems.lock() {

@@ -60,7 +60,10 @@ pub(super) fn plan_bucket_settings_copy(
         }
         let new = desired_settings(plan, name, &bucket.copy, old);
         if public_access_block(&new).union(public_access_block(&bucket.copy)) != public_access_block(&new) {
-            plan.add_bucket_problem(name, "it could become public without its public_access_block; do not except that");
+            plan.add_bucket_problem(
+                name,
+                "it could become public without its public_access_block; do not leave that setting out with --except",
+            );
         }
         // The setting is stored only while ACLs are enabled.
         if new.settings.contains_key(setting_name_and_subresource(BucketSetting::OwnershipControls).name) {

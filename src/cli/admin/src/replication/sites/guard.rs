@@ -28,7 +28,8 @@ pub async fn refuse_overwriting_newer_site(
         );
         ensure!(
             !local.state.is_primary_from_other_cluster(bucket, target),
-            "this site was restored, so {target} has newer data; fail over and back there"
+            "this site was restored, so {target} has newer data; run `cairn replication failover` and then `failback` \
+             there"
         );
         standbys.extend((role == Some(SiteRole::Primary)).then_some(queue.target));
     }

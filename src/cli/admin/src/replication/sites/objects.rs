@@ -29,7 +29,10 @@ pub(super) async fn probe_target_with_retries(sender: &SiteConnection, target: &
         tokio::time::sleep(Duration::from_millis(delay)).await;
     }
     attempt().await.map(drop).with_context(|| {
-        format!("the settings were copied, but objects cannot follow; check the URL and the key of the target {target}")
+        format!(
+            "the settings were copied, but objects cannot be replicated; check the URL and the key of the target \
+             {target}"
+        )
     })
 }
 
@@ -60,7 +63,10 @@ pub(super) async fn resync_and_describe_shortfall(
         let compared = count_with_noun(bucket.compared, "version");
         let behind = bucket.missing + bucket.changed;
         let ahead = bucket.extra + bucket.newer;
-        outln!("{}: {compared} compared, {behind} lacking, {ahead} only there", bucket.name());
+        outln!(
+            "{}: {compared} compared, {behind} missing or changed at the target, {ahead} extra or newer",
+            bucket.name()
+        );
         for note in &bucket.notes {
             outln!("  {}", escape_for_terminal(note));
         }

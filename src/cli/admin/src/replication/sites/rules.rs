@@ -272,13 +272,16 @@ impl ReplicationLink<'_> {
             return plan.problems.push(format!("the target {target} is not configured on every gateway"));
         };
         if receiver.site.root_keys.contains(access_key) {
-            return plan.warnings.push(format!("the replication key for {target} is root's there, so the sender could destroy it; use the key of a new user"));
+            return plan.warnings.push(format!(
+                "the replication key for {target} is a root key of that site, so the sending site could destroy its \
+                 data; use the key of a new user"
+            ));
         }
         let owner = receiver.site.key_owner(access_key).and_then(|name| receiver.site.users.get_key_value(name));
         let Some((name, user)) = owner else {
             return plan.problems.push(format!(
-                "the replication key for {target} belongs to no user who is or would be there; run `cairn user add \
-                 replicator`, and put its key in --replication-key-file"
+                "the replication key for {target} belongs to no user who exists at that site or would be copied to \
+                 it; run `cairn user add replicator`, and put its key in --replication-key-file"
             ));
         };
         let item = format!("users.{name}");
