@@ -148,8 +148,9 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
         keyring.seal_to_base64(&purpose, &plain).map_err(|_| Code::InternalError)
     };
     let next = (!is_done).then(sealed).transpose()?;
-    let warning = (options.dry_run && !changes.is_empty() && gateway.cluster_level() < ClusterLevel::V5)
-        .then(|| "Quotas were not checked. Until `cairn upgrade finish`, they can refuse a restore.".to_owned());
+    let warning = (options.dry_run && !changes.is_empty() && gateway.cluster_level() < ClusterLevel::V5).then(|| {
+        "Quotas were not checked. Until you run `cairn upgrade finish`, a restore can fail on a quota.".to_owned()
+    });
     let undo_attempt = cursor.first_undo.and(cursor.undo);
     Ok(RestoreStep { changes, failures, undo, undo_attempt, warning, cursor: next })
 }

@@ -57,6 +57,7 @@ pub fn handle_trace(gateway: Gateway, request: GatewayRequest) -> BoxFuture<'sta
 fn render_trace_line(line: &TraceLine) -> Value {
     let notice = match line {
         TraceLine::Request { request } => return render_traced_request(request),
+        TraceLine::Lost { count: 1 } => "1 request was left out, because this viewer reads too slowly".to_owned(),
         TraceLine::Lost { count } => format!("{count} requests were left out, because this viewer reads too slowly"),
         TraceLine::End { reason } => format!("the trace ends: {reason}"),
     };

@@ -248,7 +248,12 @@ async fn resend_if_overtaken(
     entry::send_entry(route, latest).await?;
     let bucket = &route.bucket.name;
     let target = &route.destination.target;
-    tracing::warn!(bucket, target, key, "a delayed request overtook a later version at the target; sent that again");
+    tracing::warn!(
+        bucket,
+        target,
+        key,
+        "a delayed request replaced a newer version at the target; sent the newer one again"
+    );
     metrics::counter!("cairn_replication_reordered_total", "target" => target.clone()).increment(1);
     Ok(())
 }

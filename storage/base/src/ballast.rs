@@ -73,7 +73,11 @@ impl Ballast {
         }
         let current_len = file_len_or_zero(&self.path).min(full_len);
         if free_space < full_len / 4 && current_len > full_len / 4 * 3 {
-            tracing::warn!(path = %self.path.display(), free = free_space, "disk is full; releasing a part of its ballast file");
+            tracing::warn!(
+                path = %self.path.display(),
+                free = free_space,
+                "disk is full; releasing some of the space reserved in its ballast file"
+            );
             truncate_and_sync_or_warn(&self.path, full_len / 4 * 3);
         } else if current_len < full_len
             && free_space >= full_len / 2 + full_len / 8
@@ -81,7 +85,11 @@ impl Ballast {
         {
             let new_len = full_len.min(current_len + (free_space - full_len / 2));
             if let Err(error) = grow_file(&self.path, new_len, preallocate) {
-                tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
+                tracing::warn!(
+                    path = %self.path.display(),
+                    %error,
+                    "failed to reserve space for emergencies in the ballast file"
+                );
                 truncate_and_sync_or_warn(&self.path, current_len);
             }
         }
@@ -146,7 +154,11 @@ pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
     let path = directory.join(BALLAST_FILE);
     let bytes = bytes.min(releasable_for_deletes(directory, reserve));
     if bytes > 0 {
-        tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
+        tracing::warn!(
+            path = %path.display(),
+            bytes,
+            "disk is full; releasing reserved space from its ballast file so that deletes can run"
+        );
         truncate_and_sync_or_warn(&path, file_len_or_zero(&path).saturating_sub(bytes));
     }
 }
@@ -172,7 +184,7 @@ fn truncate_and_sync_or_warn(path: &Path, len: u64) {
         durable::sync_data(&file)
     });
     if let Err(error) = result {
-        tracing::warn!(path = %path.display(), %error, "failed to shrink the ballast file");
+        tracing::warn!(path = %path.display(), %error, "failed to release the space reserved in the ballast file");
     }
 }
 
@@ -187,7 +199,11 @@ pub fn delete_ballast_if_space_short(directory: &Path, reserve: u64) -> io::Resu
     if before >= reserve / 2 || !path.exists() {
         return Ok(before);
     }
-    tracing::warn!(path = %path.display(), free = before, "disk is too full to open; deleting its ballast file");
+    tracing::warn!(
+        path = %path.display(),
+        free = before,
+        "disk is too full to open; releasing all the space reserved in its ballast file"
+    );
     truncate_and_sync_or_warn(&path, 0);
     remove_or_warn(&path);
     free_bytes(directory)
@@ -257,7 +273,11 @@ fn is_sparse(file: &fs::Metadata) -> bool {
 
 fn remove_or_warn(path: &Path) {
     if let Err(error) = durable::remove_if_exists(path) {
-        tracing::warn!(path = %path.display(), %error, "failed to remove the ballast file");
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "failed to remove the ballast file (space reserved for emergencies)"
+        );
     }
 }
 

@@ -214,7 +214,10 @@ pub fn reclaim_space_with(shared: &ChunkStoreState, upkeep: &mut dyn FnMut()) ->
             supervisor::mark_thread_busy();
             if shared.index.get(&record.id)?.is_some_and(|entry| entry.location == record.location) {
                 // This should be impossible. If it happens, keep the chunk and leak the space.
-                tracing::error!(chunk = %record.id, "an indexed chunk was queued for hole punching; keeping the chunk");
+                tracing::error!(
+                    chunk = %record.id,
+                    "the space of a stored chunk was about to be freed; keeping the chunk; report this as a bug"
+                );
                 changes.dequeue_hole_punch(record.location);
             } else {
                 unused.push(*record);
@@ -307,7 +310,7 @@ fn punch_hole(shared: &ChunkStoreState, hole: &PlannedHole) -> ReclaimOutcome {
             ReclaimOutcome::NothingToDo
         }
         Err(error) => {
-            tracing::warn!(segment, offset, %error, "failed to punch a hole for a deleted chunk");
+            tracing::warn!(segment, offset, %error, "failed to free the space of a deleted chunk");
             ReclaimOutcome::Failed
         }
     }

@@ -95,8 +95,8 @@ impl ChunkStoreState {
         if self.can_punch_holes.swap(false, Ordering::Relaxed) {
             tracing::warn!(
                 disk = %self.options.label,
-                "the file system cannot punch holes, so deleted data frees its space only when a whole segment is unused; \
-                 use ext4, XFS, Btrfs or ZFS"
+                "the file system cannot punch holes (free a part of a file), so deleted data frees its space only \
+                 when a whole segment file is unused; use ext4, XFS, Btrfs or ZFS"
             );
         }
     }

@@ -64,11 +64,11 @@ async fn refresh_and_commit_pressure(node: &dyn MaintenanceNode) -> Result<(), S
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
         drop(node.client().submit(ROOT_GROUP, Command::Root(change)).await?);
         let GcGrace(grace_ms) = refresh_pressure_and_get_grace(node).await?;
-        tracing::warn!(
-            active,
-            grace_ms,
-            "space pressure started or ended; deleted data is freed sooner while a disk is nearly full"
-        );
+        if active {
+            tracing::warn!(active, grace_ms, "a disk is nearly full; deleted data is freed sooner (gc-pressure)");
+        } else {
+            tracing::warn!(active, grace_ms, "deleted data is kept for the normal grace time again (gc-pressure)");
+        }
     }
     Ok(())
 }

@@ -135,7 +135,8 @@ pub async fn query_or_start_early_sweeps(client: &Client, start_sweep: bool) -> 
     }
     if states.iter().flatten().any(|state| state.is_held_for_backup && state.deleted_manifests > 0) {
         blockers.push(
-            "a running backup holds the deleted data: wait for its end, or for five minutes after a kill".to_owned(),
+            "a running backup holds the deleted data: wait until it ends, or for five minutes if it was interrupted"
+                .to_owned(),
         );
     }
     for (GroupId(group), state) in map.metadata_groups().zip(states) {

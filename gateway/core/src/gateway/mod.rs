@@ -156,7 +156,9 @@ impl Gateway {
     /// `SlowDown`.
     pub fn admit_login_attempt(&self, limit_key: impl FnOnce() -> RateLimitKey) -> Result<(), S3Error> {
         self.0.login_limiter.try_admit(Instant::now(), limit_key).map_err(|wait| {
-            let message = format!("Too many attempts. Try again in {} seconds.", wait.as_secs() + 1);
+            let seconds = wait.as_secs() + 1;
+            let unit = if seconds == 1 { "second" } else { "seconds" };
+            let message = format!("Too many attempts. Try again in {seconds} {unit}.");
             S3Error::with_message(Code::SlowDown, message)
         })
     }

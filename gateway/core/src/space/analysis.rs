@@ -254,7 +254,7 @@ impl<'a> SpaceAnalysis<'a> {
                         "Garbage that no object or download uses is freed on nearly full disks, or by `cairn gc run --now`."
                     }
                     (true, false) => {
-                        "Garbage is not freed early until the metadata voters that are down or lag are back."
+                        "Garbage is not freed early until the metadata voters that are down or lagging have caught up."
                     }
                     (false, _) => "Garbage is freed after the grace time, or when needed after `cairn upgrade finish`.",
                 }

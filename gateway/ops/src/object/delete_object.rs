@@ -38,8 +38,8 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         replica::authorize_if_replica(&access, Some(provenance), replica::REPLICATE_DELETE).await?;
         let is_supported = provenance.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
         if selector != VersionSelector::Current || target.has_precondition() && !is_supported {
-            let problem =
-                "The copy of a delete marker cannot have a version id, or a condition but an import's If-Match.";
+            let problem = "A request that replicates or imports a delete marker cannot have a version ID or a \
+                           condition, except If-Match in an import.";
             return Err(S3Error::with_message(Code::InvalidArgument, problem));
         }
     }

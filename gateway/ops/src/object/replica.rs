@@ -67,8 +67,10 @@ pub(crate) fn parse_origin_and_authorize_import(
     require_sigv4(request)?;
     let invalid = |problem| Err(S3Error::with_message(Code::InvalidArgument, problem));
     let modified_ms = match (&replica, lineage::parse_imported_time(&request.headers)?) {
-        (Some(_), Some(_)) => return invalid("A replica cannot be an import."),
-        (None, None) if lineage.is_some() => return invalid("Only a replica or an import can have a lineage."),
+        (Some(_), Some(_)) => return invalid("x-cairn-replica-* and x-cairn-import-* headers cannot be combined."),
+        (None, None) if lineage.is_some() => {
+            return invalid("The header x-cairn-lineage needs x-cairn-replica-of or x-cairn-import-modified.");
+        }
         (None, None) => None,
         (None, Some(time)) => authorize_import(access, request).map(|()| Some(time))?,
         // Below level 5, the lineage is ignored, as it is by the release that other gateways may still run.

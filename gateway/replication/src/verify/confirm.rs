@@ -74,7 +74,7 @@ async fn confirm_finding_and_set_remedy(
         match Box::pin(fetch_is_version_unchanged(pair, key, original)).await {
             Ok(true) => {}
             Err(error) if error.code == Code::AccessDenied => {
-                obstacle = Some("a policy denies the bucket's owner reading it");
+                obstacle = Some("a policy denies the bucket's owner read access to it");
             }
             other => return other,
         }

@@ -122,7 +122,10 @@ impl ReplicaVerifier {
             page.notes.push("Existing objects were still being queued, so the result is not recorded.".to_owned());
         } else if cursor.differences > 0 && pair.rules.all.iter().any(|rule| rule.paused) {
             // A paused queue offers no entries, so its versions cannot be told from lost ones.
-            page.notes.push("The rule is paused, so these may be queued, and the result is not recorded.".to_owned());
+            page.notes.push(
+                "A rule is paused, so the versions that differ may still be queued. The result is not recorded."
+                    .to_owned(),
+            );
         } else if mode != ComparisonMode::DryRun {
             Box::pin(record_verification(&pair, &cursor)).await?;
             self.content_probes.forget(bucket.id, &pair.rules.destination);

@@ -142,7 +142,7 @@ fn format_survivable_losses(FailureTolerance { disks, nodes, racks }: FailureTol
         .reduce(|all, one| format!("{all} or {one}"))
 }
 
-fn count_with_noun(count: usize, noun: &str) -> String {
+pub(super) fn count_with_noun(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -58,11 +58,11 @@ pub enum StaleContextError {
          directories"
     )]
     Foreign,
-    #[error("disk {0} is a stale copy: the cluster has seen a newer incarnation")]
+    #[error("disk {0} is a stale copy: the cluster has seen a newer state of this disk")]
     OldDisk(DiskId),
     #[error("disk {0} was removed from the cluster")]
     Removed(DiskId),
-    #[error("disk {0} has a new incarnation that no heartbeat has announced yet")]
+    #[error("disk {0} was reopened, and no heartbeat has announced that yet")]
     UnknownLife(DiskId),
 }
 

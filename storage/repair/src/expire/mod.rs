@@ -179,7 +179,8 @@ impl LifecycleScan<'_> {
             Some(bookmark) if bookmark.of.1 == today.1 => bookmark,
             _ => return self.apply_rules_to_range(versioning, today, ListFrom::Start, None).await,
         };
-        tracing::info!(bucket = %self.bucket, "resuming an interrupted lifecycle scan");
+        // A finished scan leaves its bookmark too, so a bookmark does not show that a scan was interrupted.
+        tracing::info!(bucket = %self.bucket, "starting a lifecycle scan from the last saved position");
         // On a new day the keys before the bookmark are due again. They come second, or scans that are interrupted
         // daily would never reach the last keys. Until then bookmarks keep the old day, which marks those keys as
         // pending.

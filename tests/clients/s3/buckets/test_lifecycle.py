@@ -196,7 +196,7 @@ def test_a_walk_goes_on_where_it_was_after_a_crash_and_a_change_of_other_setting
         (tmp_path / "log").write_text("")
         process = start("10000d")
         until(lambda: not keys())
-        until(lambda: "resuming an interrupted lifecycle scan" in (tmp_path / "log").read_text())
+        until(lambda: "lifecycle scan from the last saved position" in (tmp_path / "log").read_text())
     finally:
         process.stop()
 

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 
 use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, NodeId, PlacementRow, StorageForm};
 
+use crate::api::health::count_with_noun;
+
 /// The number of rows in the current tables, and of those that have each kind of unfinished work.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RowCounts {
@@ -128,8 +130,9 @@ pub(super) fn reason_disk_is_needed(map: &ClusterMap, disk: DiskId) -> Option<St
     let force_hint = if is_out { ", or remove it with --force if it is lost" } else { "" };
     let assigned = current_rows(map).filter(|row| row.slot_of(disk).is_some()).count();
     if assigned > 0 {
+        let ranges = count_with_noun(assigned as u64, "range", "ranges");
         return Some(format!(
-            "is still assigned {assigned} ranges that no other disk has taken over; wait, and add a disk if \
+            "is still assigned data that no other disk has taken over ({ranges} of chunks); wait, and add a disk if \
              `cairn status` asks for one{force_hint}."
         ));
     }
@@ -138,7 +141,10 @@ pub(super) fn reason_disk_is_needed(map: &ClusterMap, disk: DiskId) -> Option<St
     let rows = current_rows(map).filter(has_leaver);
     let moving = rows.filter(|row| !is_out || row.slots.iter().any(|slot| slot.filling)).count();
     if moving > 0 {
-        return Some(format!("still has {moving} ranges that have to move; wait until they have moved{force_hint}."));
+        let ranges = count_with_noun(moving as u64, "range", "ranges");
+        return Some(format!(
+            "still has data that has to move ({ranges} of chunks); wait until it has moved{force_hint}."
+        ));
     }
     let mut retiring = map.layout.retiring.iter();
     let old_shards = retiring.find(|old_shards| {
@@ -228,7 +234,9 @@ mod tests {
 
     #[test]
     fn a_disk_is_needed_until_its_rows_are_complete_without_it() {
-        assert!(reason_disk_is_needed(&erasure_coded_map(), disk_id(5)).unwrap().contains("assigned 1 ranges"));
+        assert!(
+            reason_disk_is_needed(&erasure_coded_map(), disk_id(5)).unwrap().contains("taken over (1 range of chunks)")
+        );
         for (state, is_needed_once_filled) in [(DiskState::Draining, true), (DiskState::Out, false)] {
             let mut map = map_replacing_disk(state);
             assert!(reason_disk_is_needed(&map, disk_id(5)).is_some());

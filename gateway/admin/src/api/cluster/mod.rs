@@ -17,7 +17,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, NodeI
 use futures::future::BoxFuture;
 
 use self::removal::RemovalLoss;
-use super::health::fetch_health_report;
+use super::health::{count_with_noun, fetch_health_report};
 use super::{capacity, config};
 
 /// A change to the state of disks.
@@ -355,7 +355,8 @@ fn check_removable(map: &ClusterMap, overview: &ClusterOverview, disk: DiskId) -
             refuse("is still looking for chunks that have to move; wait until it is done.")
         }
         (Some(DiskState::Draining), Some((true, _, DiskHeartbeatState { misplaced, .. }))) => {
-            refuse(&format!("still has {misplaced} chunks that have to move; wait until they have moved."))
+            let chunks = count_with_noun(*misplaced, "chunk that has", "chunks that have");
+            refuse(&format!("still has {chunks} to move; wait until the drain has finished."))
         }
         (Some(DiskState::Draining), _) => {
             refuse("is down, so it may still hold data; bring it back, or remove it with --force if it is lost.")

@@ -78,7 +78,7 @@ pub(super) async fn check_removal_and_assess_loss(
         match tokio::time::timeout(SEARCH_TIMEOUT, search.expire_pending_and_collect_lost(&mut loss.chunks)).await {
             Ok(Ok(())) if loss.chunks.len() < MAX_LOST_CHUNKS => None,
             Ok(Err(error)) => Some(error.message().trim_end_matches('.').to_owned()),
-            _ => Some("too many chunks are in doubt, or a disk does not respond".to_owned()),
+            _ => Some("there are too many chunks to check, or a disk does not respond".to_owned()),
         };
     match (loss.chunks.len(), &loss.incomplete_reason) {
         _ if accepts_loss => Ok(loss),
@@ -87,8 +87,9 @@ pub(super) async fn check_removal_and_assess_loss(
             refuse(format!("Whether the removal loses data could not be checked: {reason}. {DATA_LOSS_REMEDY}"))
         }
         (count, reason) => refuse(format!(
-            "The removal would lose data: {}{count} chunks cannot be read from the other disks that are up. {DATA_LOSS_REMEDY}",
-            if reason.is_some() { "at least " } else { "" }
+            "The removal would lose data: {}{} cannot be read from the other disks that are up. {DATA_LOSS_REMEDY}",
+            if reason.is_some() { "at least " } else { "" },
+            health::count_with_noun(count as u64, "chunk", "chunks")
         )),
     }
 }

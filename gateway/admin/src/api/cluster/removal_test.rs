@@ -143,5 +143,5 @@ async fn a_removal_waits_for_a_starting_node_to_hear_from_the_others() {
 #[tokio::test(start_paused = true)]
 async fn a_removal_is_refused_if_the_other_disks_stay_down() {
     let refusal = check_removal(Duration::from_secs(5)).await.unwrap_err();
-    assert!(refusal.contains("would lose data: 1 chunks"), "{refusal}");
+    assert!(refusal.contains("would lose data: 1 chunk cannot"), "{refusal}");
 }

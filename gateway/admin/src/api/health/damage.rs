@@ -71,7 +71,7 @@ pub(super) fn add_damage_problems(
         findings.add(
             Health::Degraded,
             "data-lost",
-            "Some ranges have too few disks left to restore their chunks, so any object with a chunk there is lost.",
+            "Too few disks are left to rebuild some chunks, so any object with such a chunk is lost.",
             "If a removed disk is intact, take it back. Otherwise add disks, and restore or delete the objects that \
              `cairn fsck` names.",
         );
@@ -126,8 +126,9 @@ pub(super) fn file_system_warnings(observation: &ClusterObservation) -> Vec<Stri
         paths.entry((disk.node.0, condition.file_system)).or_default().push(&condition.path);
         if !condition.can_punch {
             warnings.push(format!(
-                "the file system of {} on node {} cannot punch holes, so deleted data frees its space only when a whole \
-                 segment is unused: add a disk with ext4 or XFS, then `cairn disk drain {}`",
+                "the file system of {} on node {} cannot punch holes (free a part of a file), so deleted data frees \
+                 its space only when a whole segment file is unused: add a disk with ext4 or XFS, then run \
+                 `cairn disk drain {}`",
                 condition.path, disk.node.0, disk.id,
             ));
         }

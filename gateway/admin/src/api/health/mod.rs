@@ -43,6 +43,7 @@ use tokio::time::timeout;
 
 use self::evidence::SuspectChunkSummary;
 pub use self::metrics::run_health_metrics_loop;
+pub(super) use self::model::count_with_noun;
 use super::replication;
 
 /// Timeout for a Raft group, so that a group without a leader does not block the status of the others.

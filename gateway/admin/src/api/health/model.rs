@@ -35,7 +35,7 @@ impl HealthFindings {
 }
 
 /// Returns `count` with the words that agree with it.
-pub(super) fn count_with_noun(count: u64, singular: &str, plural: &str) -> String {
+pub(in crate::api) fn count_with_noun(count: u64, singular: &str, plural: &str) -> String {
     format!("{count} {}", if count == 1 { singular } else { plural })
 }
 

@@ -42,10 +42,11 @@ pub(super) fn measure_work_and_add_problems(
             .then(|| format!("{} too few copies or shards", count_with_noun(repairs, "chunk has", "chunks have"))),
     );
     parts.extend((misplaced > 0).then(|| {
-        format!("{} to be checked, moved or converted", count_with_noun(misplaced, "piece has", "pieces have"))
+        let subject = count_with_noun(misplaced, "copy or shard has", "copies or shards have");
+        format!("{subject} to be checked, moved or converted")
     }));
     if parts.is_empty() && (rows.is_moving() || conversion.is_some()) {
-        parts.push("Ranges of chunks have to be moved or converted".to_owned());
+        parts.push("Some chunks have to be moved or converted".to_owned());
     }
     let mut seconds_left = None;
     if !parts.is_empty() {

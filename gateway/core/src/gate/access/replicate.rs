@@ -62,7 +62,8 @@ impl BucketAccess {
                 );
                 if verdict.may_be_denied || needs_allow && !verdict.is_allowed_on_all {
                     let id = &rule.id;
-                    let problem = format!("You are not allowed {action} on all objects that the rule {id:?} covers.");
+                    let problem =
+                        format!("You need the permission {action} on all objects that the rule {id:?} covers.");
                     return Err(S3Error::with_message(Code::AccessDenied, problem));
                 }
             }
@@ -112,7 +113,10 @@ impl BucketAccess {
         if let Some(ReplicationRule { id, .. }) =
             new.rules.iter().find(|rule| !is_root && is_site_rule(rule) && !is_stored(rule))
         {
-            let problem = format!("The rule ID {id:?} states a site's role, which only root can set. Use another ID.");
+            let problem = format!(
+                "The rule ID {id:?} has a prefix that is reserved for `cairn replication standby`, `failover` and \
+                 `failback`, so only root can set it. Use another ID."
+            );
             return Err(S3Error::with_message(Code::AccessDenied, problem));
         }
         Ok(approved)

@@ -144,7 +144,7 @@ fn initial_settings(
             _ => {
                 return Err(S3Error::with_message(
                     Code::InvalidArgument,
-                    "A restore cannot begin with one of the settings.",
+                    "The request has a bucket setting that cannot be applied at the start of a restore.",
                 ));
             }
         };

@@ -81,7 +81,9 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
             apply_settings_and_open_bucket(target, settings, quota).await?
         }
         BucketRestoreStep::Count { .. } | BucketRestoreStep::Checkpoint { .. } | BucketRestoreStep::PutMany { .. } => {
-            return Err(invalid_argument("The step exceeds a limit."));
+            return Err(invalid_argument(
+                "The restore request has too many keys or versions, or a key that is too long.",
+            ));
         }
     }
     Ok(json_response(()))
@@ -299,7 +301,9 @@ async fn apply_settings_and_open_bucket(
     quota: Option<Quota>,
 ) -> Result<(), S3Error> {
     if settings.iter().any(|(setting, _)| SettingRestorePhase::for_setting(*setting) != SettingRestorePhase::AtFinish) {
-        return Err(invalid_argument("A restore cannot finish with one of the settings."));
+        return Err(invalid_argument(
+            "The request has a bucket setting that cannot be applied at the end of a restore.",
+        ));
     }
     let bucket = target.entry.id;
     let name = target.entry.name.clone();
@@ -325,7 +329,7 @@ async fn build_body_and_touch_chunks(
         RestoreData::Empty => NewBody::Empty,
         RestoreData::Inline(bytes) => NewBody::Inline { id, bytes },
         RestoreData::Chunks(chunks) if chunks.len() > MAX_CHUNKS_PER_BODY => {
-            return Err(invalid_argument("The body has too many chunks."));
+            return Err(invalid_argument("An object or part in the restore request has too many chunks."));
         }
         RestoreData::Chunks(chunks) => {
             let (disks, acknowledged, homes) = Default::default();

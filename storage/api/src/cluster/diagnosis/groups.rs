@@ -311,10 +311,11 @@ pub(super) fn diagnose_lagging_voters(facts: &ClusterFacts<'_>) -> Vec<ClusterPr
     let explain = |(disk, lags): (DiskId, Vec<&LaggingVoter>)| {
         let entries: u64 = lags.iter().map(|lag| lag.entries).sum();
         let seconds = lags.iter().map(|lag| lag.seconds).max().unwrap_or(0);
+        let noun = if entries == 1 { "entry" } else { "entries" };
         ClusterProblem::new(
             "voter-lagging",
             format!(
-                "Disk {} has been behind in {} for {seconds} s, and lacks {entries} log entries.",
+                "Disk {} has been behind in {} for {seconds} s, and lacks {entries} log {noun}.",
                 facts.describe_disk(disk),
                 format_group_names(lags.iter().map(|lag| lag.group))
             ),

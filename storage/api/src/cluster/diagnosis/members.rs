@@ -6,6 +6,7 @@ use super::groups::shell_quote;
 use super::{ClusterFacts, ClusterProblem, join_with_commas, removal_advice_if_allowed};
 use crate::cluster::failure::DiskFailureKind;
 use crate::cluster::report::DiskReport;
+use crate::cluster::tolerance::count_with_noun;
 
 /// Returns a problem for each node that is down.
 pub(super) fn diagnose_down_nodes(facts: &ClusterFacts<'_>, may_remove: bool) -> Vec<ClusterProblem> {
@@ -223,9 +224,11 @@ fn draining_problem(facts: &ClusterFacts<'_>, disk: &DiskEntry) -> ClusterProble
         };
         return ClusterProblem::new("disk-drained", format!("Disk {name} is drained."), action);
     }
+    let replicas = count_with_noun(replicas, "metadata replica");
+    let chunks = if misplaced == 1 { "chunk" } else { "chunks" };
     ClusterProblem::new(
         "disk-draining",
-        format!("Disk {name} is draining: {replicas} metadata replicas and at least {misplaced} chunks have to move."),
+        format!("Disk {name} is draining: {replicas} and at least {misplaced} {chunks} have to move."),
         format!("`cairn disk undrain {id}` cancels the drain."),
     )
 }

@@ -61,6 +61,6 @@ pub(super) fn diagnose_blocked_collection(facts: &ClusterFacts<'_>, level: Clust
     }
     steps.push("Until the voters catch up or are replaced, deleted data keeps its space for the grace time.");
     let disks = join_with_commas(disks.iter().map(|disk| facts.describe_disk(*disk)));
-    let cause = format!("Early garbage collection waits for voters that are down or lag, on {disks}.");
+    let cause = format!("Early garbage collection waits for voters that are down or lagging, on {disks}.");
     Some(ClusterProblem::new("collection-blocked", cause, steps.join(" ")))
 }

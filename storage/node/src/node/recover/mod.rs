@@ -509,6 +509,7 @@ fn not_needed_error(peers: &ProbedPeers) -> StartError {
 }
 
 fn no_survivor_error(groups: &[GroupId], may_survive_elsewhere: bool) -> StartError {
+    let noun = if groups.len() == 1 { "group" } else { "groups" };
     let groups = groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     recovery_error(if may_survive_elsewhere {
         format!(
@@ -516,6 +517,6 @@ fn no_survivor_error(groups: &[GroupId], may_survive_elsewhere: bool) -> StartEr
              `cairn status` names the nodes that hold one. If none does, the metadata is lost. {RESTORE_ADVICE}"
         )
     } else {
-        format!("all metadata of groups {groups} is lost: no disk holds a readable replica. {RESTORE_ADVICE}")
+        format!("all metadata of {noun} {groups} is lost: no disk holds a readable replica. {RESTORE_ADVICE}")
     })
 }

@@ -1,5 +1,5 @@
-//! Pipelined replication to followers in other processes. An append is *pipelined* if it is sent before the previous one
-//! is acknowledged. Each is a request of its own, so it may overtake that one.
+//! Pipelined replication to followers, in this process or on other nodes. An append is *pipelined* if it is sent before
+//! the previous one is acknowledged. Each is a request of its own, so it may overtake that one.
 
 pub(super) mod flow;
 mod receive;

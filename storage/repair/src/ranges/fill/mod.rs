@@ -154,7 +154,11 @@ pub async fn run_fill(disk: &RangeDisk) {
         let change_count = node.generation();
         let map = node.client().map();
         let outcome = fill_rows_and_save_if_done(disk, &filler, &map).await.unwrap_or_else(|error| {
-            tracing::warn!(disk = %disk.id, %error, "failed to access the note on filled rows; will retry");
+            tracing::warn!(
+                disk = %disk.id,
+                %error,
+                "failed to read or save whether the disk has fetched all its chunks; will retry"
+            );
             FillPassOutcome::Stuck
         });
         let retry_at = (outcome == FillPassOutcome::Stuck).then(|| Instant::now() + backoff);
@@ -383,7 +387,13 @@ impl<'a> RowFiller<'a> {
         let mut finished_count = 0;
         if let Err(error) = self.list_and_pull(map, source, form, rows, &mut finished_count).await {
             let unfinished = rows.get(finished_count..).unwrap_or_default();
-            tracing::warn!(disk = %self.disk, %source, rows = unfinished.len(), %error, "rows cannot be filled yet; will retry");
+            tracing::warn!(
+                disk = %self.disk,
+                %source,
+                rows = unfinished.len(),
+                %error,
+                "failed to fetch chunks that are assigned to this disk; will retry"
+            );
             for (slot, _) in unfinished {
                 self.update_sources_and_plan_step(map, slot, ListedSources::record_failure);
             }

@@ -392,7 +392,11 @@ impl RelocationBatch<'_> {
             Ok([false]) => RelocationOutcome::Done,
             Ok(_) => {
                 if logged.len() < MAX_LOGGED_CHUNKS && logged.insert(chunk) {
-                    tracing::warn!(disk = %self.disk.id, %chunk, "cannot move a chunk that has too few intact pieces; run `cairn fsck`");
+                    tracing::warn!(
+                        disk = %self.disk.id,
+                        %chunk,
+                        "cannot move a chunk that has too few intact copies or shards; run `cairn fsck`"
+                    );
                 }
                 self.queue_repair(chunk).await;
                 RelocationOutcome::Blocked
