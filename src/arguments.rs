@@ -55,7 +55,18 @@ pub enum CliCommand {
     Client(Box<cairn_cli_client::ClientCommand>),
     /// Print the version, and the highest cluster level that this binary supports.
     Version,
-    /// Create or update the buckets, users, groups, keys and policies that a TOML file declares.
+    /// Create or update the buckets, users, groups, keys and policies that a TOML file declares
+    ///
+    /// This is also how to set a bucket's lifecycle rules, public access and CORS.
+    /// `cairn export` prints the current state in the same format. For example:
+    ///
+    ///   [buckets.logs]
+    ///   public_read = false
+    ///
+    ///   [[buckets.logs.lifecycle]]
+    ///   expire_days = 14
+    ///   expire_noncurrent_days = 1
+    #[command(verbatim_doc_comment)]
     Apply(Box<ApplyArgs>),
     /// Print the buckets, users, groups, keys and policies in the format of `apply`, without secrets.
     Export(Box<ExportArgs>),

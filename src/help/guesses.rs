@@ -18,6 +18,7 @@ const REPLACEMENTS: &[(&[&str], &str)] = &[
     (&["delete", "remove"], "cairn rm s3://BUCKET/KEY"),
     (&["undelete"], "cairn undo s3://BUCKET/KEY"),
     (&["presign"], "cairn share s3://BUCKET/KEY"),
+    (&["lifecycle", "ilm", "public", "anonymous", "versioning", "cors"], "cairn apply FILE"),
     (&["df", "info"], "cairn status"),
     (&["login", "configure"], "cairn alias set NAME URL ACCESS_KEY"),
 ];

@@ -79,9 +79,16 @@ pub async fn run(
     loop {
         match check_once(url.as_deref(), &connection).await {
             Err(_) if started_at.elapsed() < max_wait => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(error) if url.as_deref().is_some_and(has_no_path) => {
+                return Err(error.context(format!("the URL has no path; Cairn reports its health at {READY_PATH}")));
+            }
             result => return result,
         }
     }
+}
+
+fn has_no_path(url: &str) -> bool {
+    endpoint::parse_http_url(url).is_ok_and(|url| url.path() == "/")
 }
 
 fn default_url() -> String {

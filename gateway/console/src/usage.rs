@@ -58,6 +58,9 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             @if let Some((count @ 1.., bytes)) = history_usage { (total_card(t("Kept by history"), count, Some(bytes), false)) }
             @if let Ok(list) = uploads { (total_card(t("Unfinished uploads"), list.children_named("Upload").count() as u64, None, list.child_text("IsTruncated") == "true")) }
         }
+        @if earlier > 0 {
+            p.hint { a href=(console_url("settings", &[("bucket", bucket), ("of", "lifecycle")])) { (t("Remove earlier versions with a lifecycle rule")) } }
+        }
         @if let Some((key, version)) = &next {
             (form::render_post_form(&console_url("usage", &[("bucket", bucket)]), if request.form.has("sum") { "card continue" } else { "card" }, html! {
                 (hidden_input("key", &uri_encode(key))) (hidden_input("version", version))

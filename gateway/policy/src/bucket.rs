@@ -18,6 +18,25 @@ impl Policy {
         self.statements.iter().try_for_each(|statement| validate_statement(statement, bucket))
     }
 
+    /// Returns the zero-based position of the first statement that has an action on objects, but names only buckets.
+    /// IAM accepts such a statement, although that action never applies.
+    pub fn find_object_action_without_objects(&self) -> Option<usize> {
+        let names_bucket = |arn: &ArnPattern| {
+            let resource = arn.s3_resource_pattern().flatten();
+            resource.is_some_and(|resource| resource.is_literal() && !resource.literal_prefix().contains('/'))
+        };
+        self.statements.iter().position(|PolicyStatement { actions, resources, .. }| {
+            let has_object_action = actions.any_of.iter().any(|action| {
+                let matches_any = |actions: &[&str]| actions.iter().any(|listed| action.matches(listed));
+                matches_any(OBJECT_ACTIONS) && !matches_any(BUCKET_ACTIONS) && !matches_any(HISTORY_ACTIONS)
+            });
+            has_object_action
+                && !actions.is_negated
+                && !resources.is_negated
+                && resources.any_of.iter().all(names_bucket)
+        })
+    }
+
     /// Checks that every principal could exist: this account, or one of its users, roles or sessions. Any service or
     /// identity provider is accepted.
     ///

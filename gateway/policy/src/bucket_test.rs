@@ -127,3 +127,19 @@ fn an_unknown_condition_key_is_rejected_with_its_path() {
         assert_eq!(check(&elements), Err(PolicyError { path: format!("Statement[1].{path}"), problem }), "{elements}");
     }
 }
+
+#[test]
+fn an_object_action_on_a_bare_bucket_is_found() {
+    for (actions, resources, expected) in [
+        (r#"["s3:ListBucket", "s3:GetObject"]"#, r#""arn:aws:s3:::photos""#, Some(0)),
+        (r#""s3:GetObject""#, r#"["arn:aws:s3:::photos", "arn:aws:s3:::photos/a"]"#, None),
+        (r#""s3:GetObject""#, r#""arn:aws:s3:::photos*""#, None),
+        (r#""s3:GetObject""#, r#""*""#, None),
+        (r#""s3:*""#, r#""arn:aws:s3:::photos""#, None),
+    ] {
+        let statement = format!(r#"{{"Effect": "Allow", "Action": {actions}, "Resource": {resources}}}"#);
+        let json = format!(r#"{{"Version": "2012-10-17", "Statement": [{statement}]}}"#);
+        let position = parse_valid_policy(&json, PolicyKind::Identity).find_object_action_without_objects();
+        assert_eq!(position, expected, "{statement}");
+    }
+}

@@ -169,3 +169,29 @@ def test_roots_keys_mention_no_standby_without_a_replication_target(page):
     follow(page, "My keys")
     expect(page.locator("main")).to_contain_text("Give each application its own key")
     expect(page.locator("main")).not_to_contain_text("standby")
+
+
+@pytest.mark.full
+def test_a_rule_that_frees_no_space_gets_a_warning(page, store):
+    s3 = store.client()
+    expire = {"Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 14}}
+    purge = {"Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+
+    def count_warnings(*rules):
+        s3.put_bucket_lifecycle_configuration(Bucket="photos", LifecycleConfiguration={"Rules": rules})
+        go(page, "settings", bucket="photos", of="lifecycle")
+        return page.get_by_text("This rule frees no space").count()
+
+    assert count_warnings(expire) == 0
+    s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
+    assert (count_warnings(expire), count_warnings(expire, purge)) == (1, 0)
+
+
+@pytest.mark.full
+def test_a_users_page_points_out_what_has_no_effect(page, store):
+    add_user(store, "anna", policy("Allow", "s3:GetObject").replace('"*"', '"arn:aws:s3:::photos"'))
+    go(page, "user", name="anna", inline="p0")
+    expect(page.get_by_text("Statement 1 has an action on objects, but names only buckets")).to_be_visible()
+    page.get_by_role("button", name="Disable this user").click()
+    expect(page.get_by_text("user disabled", exact=True)).to_be_visible()
+    expect(page.get_by_role("button", name="Activate")).to_have_count(0)

@@ -44,7 +44,7 @@ MASK = re.compile("|".join(f"(?:{pattern})" for pattern in IDS_AND_TIMES))
 MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|scrub|site|config)[\w/]*)")
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
 # The console's pages and files that this release has redesigned. Their statuses and headers are still compared.
-REDESIGNED_PAGES = re.compile(r"/_cairn/console/(objects|settings|users?|keys|assets/console\.css)\?.*")
+REDESIGNED_PAGES = re.compile(r"/_cairn/console/(objects|settings|usage|users?|keys|assets/console\.css)\?.*")
 
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
 EXPECTED = []

@@ -187,7 +187,7 @@ async fn create_application_user_with_key(
 /// Describes the policy of a key. `text` is empty if the key has none.
 pub(super) fn describe_key_policy(text: &str) -> String {
     if text.is_empty() {
-        return t("Everything that the user may do").to_owned();
+        return t("Has the same permissions as its user").to_owned();
     }
     match BucketScope::from_key_policy(text) {
         Some(scope) if scope.may_write => tf("Reads and writes {buckets}", &[("buckets", &scope.bucket_list_text())]),

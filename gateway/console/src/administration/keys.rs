@@ -27,7 +27,7 @@ pub(crate) async fn render_own_keys_page(
         Err(error) if created_key.is_none() => return Err(error),
         listing => listing,
     };
-    let cards = render_key_cards(request, &console_url("keys", &[]), &listing, created_key).await;
+    let cards = render_key_cards(request, &console_url("keys", &[]), &listing, created_key, false).await;
     let content = html! { h1 { (t("My keys")) } (cards) };
     Ok(ConsolePage { title: t("My keys").to_owned(), content })
 }
@@ -45,6 +45,7 @@ pub(super) async fn render_key_cards(
     page_url: &str,
     listing: &Result<XmlElement, S3Error>,
     created_key: Option<&XmlElement>,
+    is_user_disabled: bool,
 ) -> Markup {
     let is_rejected = request.action_error.is_some() && request.form_field_or_empty("do") == "key";
     let form = if may_offer_iam_action(request, "CreateAccessKey") {
@@ -75,6 +76,7 @@ pub(super) async fn render_key_cards(
                         @if !name.is_empty() { strong { (name) } " " }
                         code { (id) }
                         @if is_expired { " " span.badge.bad { (t("expired")) } }
+                        @else if is_user_disabled { " " span.badge.bad { (t("user disabled")) } }
                         @else if !is_active { " " span.badge.bad { (t("inactive")) } }
                         @else if is_root && may_have_standby { " " span.badge.fair { (t("not copied to a standby")) } }
                         span.hint.scope {
@@ -83,7 +85,7 @@ pub(super) async fn render_key_cards(
                         }
                     }
                     span.hint { (render_time(key.child_text("CreateDate"))) }
-                    @if !is_expired && may_offer_iam_action(request, "UpdateAccessKey") {
+                    @if !is_expired && !is_user_disabled && may_offer_iam_action(request, "UpdateAccessKey") {
                         @if is_active {
                             details.confirm {
                                 summary.button.quiet { (t("Deactivate…")) }

@@ -1,6 +1,7 @@
 //! Pages for managed policies and their versions, implemented with IAM actions. IAM also validates the policies.
 
 use cairn_gateway_core::identity::built_in_policy_arn;
+use cairn_gateway_policy::{Policy, PolicyKind};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::XmlElement;
 use maud::{Markup, html};
@@ -28,7 +29,13 @@ pub(super) const EXAMPLE_POLICY: &str = r#"{
 pub(super) fn render_policy_editor(request: &ConsoleRequest, text: &str, is_writable: bool) -> Markup {
     let text = request.form.get("document").unwrap_or(text);
     let rows = (text.lines().count() + 1).clamp(8, 30);
-    html! { label { (t("Policy (JSON)")) textarea.code name="document" rows=(rows) spellcheck="false" required readonly[!is_writable] { (text) } } }
+    let policy = Policy::parse(text.as_bytes(), PolicyKind::Identity).ok();
+    html! {
+        @if let Some(position) = policy.and_then(|policy| policy.find_object_action_without_objects()) {
+            p.notice.caution { (tf("Statement {number} has an action on objects, but names only buckets, so that action has no effect. To cover a bucket's objects, add the resource arn:aws:s3:::BUCKET/*.", &[("number", &(position + 1))])) }
+        }
+        label { (t("Policy (JSON)")) textarea.code name="document" rows=(rows) spellcheck="false" required readonly[!is_writable] { (text) } }
+    }
 }
 
 /// Returns the policy text posted from the editor, without the carriage returns that browsers add.

@@ -36,6 +36,7 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             button { (t("Filter")) }
         }
         h2.part { (t("Refused requests")) }
+        p.hint { (t("A request needs a policy that allows its action on its resource. Check the policies of the user and of the bucket.")) }
         div id="refused" data-live {
             (render_list(&recent.refused, &filter, MAX_SHOWN_REFUSALS, t("No refused requests to show.")))
         }

@@ -85,7 +85,6 @@ pub(crate) async fn render_user_page(
         request.call_iam("GetUser", &user).await?;
     }
     let keys = request.call_iam("ListAccessKeys", &[("UserName", name), keys::DETAILS_PARAM]).await;
-    let keys = keys::render_key_cards(request, &page_url, &keys, created_key).await;
     let policies = PolicyCardOwner::for_user(name).render_policy_cards(request, &page_url).await;
     let groups = request.call_iam("ListGroupsForUser", &user).await;
     let user_lookup = request
@@ -96,6 +95,7 @@ pub(crate) async fn render_user_page(
         .flatten()
         .filter(|_| is_admin_action_allowed(request, ENABLE_USER));
     let is_disabled = user_lookup.map(|(_, is_disabled)| is_disabled);
+    let keys = keys::render_key_cards(request, &page_url, &keys, created_key, is_disabled == Some(true)).await;
     let content = html! {
         (render_breadcrumbs(&console_url("users", &[]), t("Users"), name))
         h1 { (name) @if is_disabled == Some(true) { " " span.badge.bad { (t("disabled")) } } }

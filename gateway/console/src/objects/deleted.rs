@@ -50,6 +50,13 @@ pub(super) async fn render_deleted_tab(
         @if markers.versions.is_empty() && markers.folders.is_empty() && history.keys.is_empty() && history.prefixes.is_empty() {
             div.empty { p { (t("No deleted objects on this page.")) } p.hint { (t("Deleted objects can be restored from earlier versions, a snapshot or a history window.")) } }
         } @else {
+            p.hint {
+                @if !history.keys.is_empty() || !history.prefixes.is_empty() {
+                    a href=(console_url("history", &tab_params[..1])) { (t("To restore a whole folder, open History and choose a time before the delete.")) }
+                } @else {
+                    (t("To restore a whole folder, run:")) " " code.long { "cairn undo -r s3://BUCKET/FOLDER/" }
+                }
+            }
             table {
                 thead { tr { th { (t("Name")) } th.number.wide { (t("Size")) } th.wide { (t("Deleted")) } th { span.unseen { (t("Actions")) } } } }
                 tbody {

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use super::forecast::{self, FORECAST_DAYS, LifecycleForecast};
 use crate::ConsoleRequest;
 use crate::editor::to_indented_xml;
+use crate::exposure::read_subresource;
 use crate::formatting::format_size;
 use crate::frame::error_notice;
 use crate::language::{format_number, t, tf, tn};
@@ -31,6 +32,8 @@ pub(super) async fn render_lifecycle_preview(
         storage_class::check_enabled(&transition.class, request.gateway.settings())?;
     }
     let forecast = Box::pin(forecast::forecast_lifecycle(request, bucket, &rules)).await;
+    let versioning = read_subresource(request, bucket, "versioning").await;
+    let is_versioned = versioning.is_some_and(|document| document.child_text("Status") == "Enabled");
     Ok(html! {
         @if is_draft { p.notice role="status" { (t("This draft is valid. It is not saved yet.")) } }
         section.card {
@@ -38,6 +41,9 @@ pub(super) async fn render_lifecycle_preview(
             @for rule in &rules {
                 p { strong { (describe_rule_scope(rule)) } @if !rule.enabled { " " span.badge.fair { (t("Paused")) } } }
                 ul { @for rule_action in describe_rule_actions(rule) { li { (rule_action) } } }
+                @if is_versioned && leaves_earlier_versions(rule, &rules) {
+                    p.notice.caution { (t("This rule frees no space: the bucket has versioning, so deleted objects remain as earlier versions and count against its quota. To remove them too, fill in “Remove earlier versions”.")) }
+                }
             }
             @match forecast {
                 Ok(forecast) => (render_forecast_table(&forecast)),
@@ -73,6 +79,16 @@ pub(super) async fn render_expected_deletions(
         })),
         Err(error) => Err(error),
     }
+}
+
+/// Whether `rule` deletes objects whose versions none of `rules` may remove afterwards.
+fn leaves_earlier_versions(rule: &LifecycleRule, rules: &[LifecycleRule]) -> bool {
+    let may_remove_versions = |other: &LifecycleRule| {
+        let overlaps = rule.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&rule.prefix);
+        other.enabled && other.noncurrent.is_some() && overlaps
+    };
+    let deletes_objects = matches!(rule.expiration, Some(Expiration::Days(_) | Expiration::Date(_)));
+    rule.enabled && deletes_objects && !rules.iter().any(may_remove_versions)
 }
 
 fn describe_rule_scope(rule: &LifecycleRule) -> String {

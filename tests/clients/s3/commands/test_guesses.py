@@ -33,6 +33,10 @@ def test_du_of_a_store_shows_each_bucket(cairn, b):
     assert {"path": str(b), "objects": 1, "size": 5} in cairn.json("du", "s3://")
 
 
+def test_a_health_check_of_a_bare_address_names_the_path(cairn, cluster):
+    assert "/_cairn/health/ready" in cairn.fails("health", cluster.server.url)
+
+
 def test_times_may_be_dates_or_durations(cairn, b, cluster):
     user = f"u{uuid.uuid4().hex}"
     as_root = {"CAIRN_ENDPOINT": cluster.server.url} | cluster.environment

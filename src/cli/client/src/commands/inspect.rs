@@ -120,6 +120,9 @@ pub async fn run_du(session: &ClientSession, args: DuArgs) -> Result<()> {
     let Some(store_root) = place.as_remote().filter(|object| object.bucket.is_empty()) else {
         return print_usage(session, &place, &args.path, &args).await;
     };
+    if !args.versions {
+        session.out.add_exit_note("Earlier versions are not counted. To count them, add --versions.");
+    }
     let mut token = None;
     loop {
         let (buckets, next) = store_root.store.list_buckets_page(token).await?;
