@@ -21,7 +21,7 @@ CHUNK_PUT = DELAYED_PUT._replace(size=64 * KIB)
 # Cells by round-trip time in milliseconds.
 DELAYS = {2: DELAYED_CELLS, 30: [DELAYED_PUT._replace(connections=1), *DELAYED_CELLS, CHUNK_PUT]}
 SUSTAINED = {"sustained": "Cairn", "minio3_coded": "MinIO"}
-# MinIO frees space at once, so its load has no later phase to wait for.
+# MinIO's disk use is level after five minutes, so its run is shorter.
 SUSTAINED_WINDOWS = {"sustained": 30, "minio3_coded": 10}
 WINDOWS_PER_ROW = 5
 

@@ -117,7 +117,7 @@ def sustained(results: Results) -> str:
         minutes = [0, *accumulate(run["seconds"] / 60 for run in runs)]
         for first in range(0, len(runs), WINDOWS_PER_ROW):
             windows = runs[first : first + WINDOWS_PER_ROW]
-            period = f"{title}, {minutes[first]:.3g} to {minutes[first + len(windows)]:.3g}"
+            period = f"{title}, {minutes[first]:.2g} to {minutes[first + len(windows)]:.2g}"
             rows.append([period, *(number(median(windows, figure)) for figure in columns.values())])
         rows += [] if runs else [[title, FAILED]]
     return table(["Minutes", *columns], rows)
