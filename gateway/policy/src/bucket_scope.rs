@@ -59,6 +59,9 @@ impl ScopeFolder {
         if path.contains(['*', '?', '$']) || path.contains(char::is_control) {
             return Err("a folder cannot contain *, ?, $ or control characters; write a policy for such a name");
         }
+        if path.contains("://") || path.split('/').any(|segment| matches!(segment, "." | "..")) {
+            return Err("a folder is a path within the bucket, such as uploads/2026, without s3://, . or ..");
+        }
         Ok(Self(format!("{path}/")))
     }
 
@@ -170,6 +173,13 @@ mod tests {
             let folder = ScopeFolder::parse("/a").unwrap();
             assert_eq!(BucketScope::from_key_policy(&scope.key_policy_within(Some(&folder))), None);
             assert_eq!(BucketScope::from_key_policy(&policy.replace("s3:GetObjectTagging", "s3:*")), None);
+        }
+    }
+
+    #[test]
+    fn a_url_or_a_relative_path_is_no_folder() {
+        for text in ["s3://docs/inbox", "./inbox", "a/../b"] {
+            assert!(ScopeFolder::parse(text).is_err(), "{text}");
         }
     }
 }

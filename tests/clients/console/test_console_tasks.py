@@ -5,13 +5,15 @@
 import json
 
 import pytest
+import requests
 from playwright.sync_api import expect
 
-from conftest import Keys
+from conftest import BINARY, Keys
 from console.test_console_access import ROOT, add_user, cannot_read, follow, page, read, store  # noqa: F401
 from harness.browser import chromium, log_in, look, window  # noqa: F401
 from harness.console_site import go, put_many
 from harness.expect import error
+from harness.tools import run
 from s3.access.test_iam import client_of
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -195,3 +197,53 @@ def test_a_users_page_points_out_what_has_no_effect(page, store):
     page.get_by_role("button", name="Disable this user").click()
     expect(page.get_by_text("user disabled", exact=True)).to_be_visible()
     expect(page.get_by_role("button", name="Activate")).to_have_count(0)
+
+
+@pytest.mark.full
+@without_audit_log
+def test_an_earlier_refusal_identifies_the_client_and_shows_no_signature(page, store):
+    keys = add_user(store, "scanner", policy("Allow", "s3:ListBucket"))
+    s3 = store.client(keys)
+    form = s3.generate_presigned_post("photos", "form")
+    link = store.client().generate_presigned_url("get_object", {"Bucket": "photos", "Key": "2026/cairn.jpg"})
+    preflight = {"origin": "http://app.test", "access-control-request-method": "PUT"}
+    responses = [
+        requests.post(form["url"], form["fields"], files={"file": b"a"}, timeout=60),
+        requests.get(link.replace("?", "%3F"), timeout=60),
+        requests.options(f"{store.url}/photos/a", headers=preflight, timeout=60),
+    ]
+    assert [response.status_code for response in responses] == [403] * 3
+    with error("AccessDenied", 403):
+        s3.copy_object(Bucket="photos", Key="copy", CopySource="photos/2026/cairn.jpg")
+    cannot_read(store, Keys(keys.access_key, "not the secret"), "SignatureDoesNotMatch")
+    go(page, "requests")
+    expect(page.locator("#refused li")).to_contain_text(
+        [f"{keys.access_key} · 127.0.0.1", "from photos/2026/cairn.jpg", "Preflight", "Signature=", "scanner Post"]
+    )
+    assert link.split("Signature=")[1][:8] not in page.content()
+
+
+@pytest.mark.full
+def test_going_back_does_not_move_a_selection_to_another_object(page, store):
+    go(page, "objects", bucket="photos", folder="2026/")
+    page.get_by_label("Select cairn.jpg").check()
+    with page.expect_navigation():
+        page.locator(".chosen").get_by_role("button", name="Delete…").click()
+    store.client().put_object(Bucket="photos", Key="2026/a.jpg")
+    page.go_back()
+    expect(names(page)).to_have_text(["a.jpg", "cairn.jpg"])
+    expect(page.locator("input:checked")).to_have_count(0)
+    go(page, "objects", bucket="photos", search="2026/c")
+    expect(names(page)).to_have_text(["2026/cairn.jpg"])
+
+
+@pytest.mark.full
+def test_the_deleted_tab_leads_to_the_restore_of_its_folder(page, store):
+    s3 = store.client()
+    run(BINARY, "snapshot", "create", "photos", "before", env=store.environment())
+    s3.delete_object(Bucket="photos", Key="2026/cairn.jpg")
+    go(page, "objects", bucket="photos", folder="2026/", deleted=1)
+    follow(page, "Restore several of these at once…")
+    expect(page.get_by_role("searchbox")).to_have_value("2026/")
+    expect(page.locator("main")).to_contain_text("cairn.jpg")
+    expect(page.get_by_text("Restore only what is missing…")).to_be_visible()

@@ -107,7 +107,10 @@ pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketSc
 pub(super) fn parse_folder(form: &RequestParams) -> Result<Option<ScopeFolder>, S3Error> {
     let text = form.get("folder").map(str::trim).filter(|text| !text.is_empty());
     text.map(ScopeFolder::parse).transpose().map_err(|_| {
-        S3Error::with_message(Code::InvalidArgument, t("Enter a folder of up to 256 bytes, without *, ? or $."))
+        S3Error::with_message(
+            Code::InvalidArgument,
+            t("Enter a folder within the bucket, such as uploads/2026: up to 256 bytes, without *, ? or $."),
+        )
     })
 }
 

@@ -59,8 +59,9 @@ pub(super) async fn render_table(request: &ConsoleRequest) -> Markup {
                 } } }
             }
         }
+        @if !sizes.is_empty() && !request.caller.is_root() { p.hint { (t("Only the buckets that you can list are counted.")) } }
         @if !is_complete {
-            p.hint { (render_backticks_as_code(t("Not everything was counted, so other buckets may be larger. Open a bucket to count all of it, or run `cairn du s3://`."))) }
+            p.hint { (render_backticks_as_code(t("Not everything was counted, so other buckets may be larger. Open a bucket to count all of it, or run `cairn du --versions s3://`."))) }
         }
     }
 }

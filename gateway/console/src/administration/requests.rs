@@ -9,6 +9,7 @@ use cairn_gateway_core::trace::TraceFilter;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 
+use super::cluster::render_backticks_as_code;
 use super::{SERVER_TRACE, authorize_admin_action, render_refresh_heading};
 use crate::formatting::render_time;
 use crate::language::{format_number, t, tf};
@@ -35,8 +36,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
             }
             button { (t("Filter")) }
         }
+        @if filter.user.is_some() || filter.bucket.is_some() { p.hint { (render_backticks_as_code(t("The filter searches only the last 200 requests of each list. On a busy gateway, use `cairn trace`."))) } }
         h2.part { (t("Refused requests")) }
-        p.hint { (t("A request needs a policy that allows its action on its resource. Check the policies of the user and of the bucket.")) }
         div id="refused" data-live {
             (render_list(&recent.refused, &filter, MAX_SHOWN_REFUSALS, t("No refused requests to show.")))
         }
@@ -73,6 +74,7 @@ fn render_request(request: &TracedRequest) -> Markup {
                 @if !outcome.is_empty() { span.badge.bad[request.reason.is_some()] { (outcome.join(" ")) } " " }
                 strong { (request.user.as_deref().unwrap_or(t("Not authenticated"))) } " " (operation) " "
                 code { (bucket) @if !key.is_empty() { "/" (key) } }
+                @if let Some(source) = &request.source { " " (t("from")) " " code { (source) } }
             }
             @if let Some(reason) = &request.reason { p lang="en" { (reason) } }
             p.hint { (render_time(time)) @for detail in details.into_iter().flatten() { " · " (detail) } }

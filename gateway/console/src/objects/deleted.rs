@@ -51,7 +51,9 @@ pub(super) async fn render_deleted_tab(
             div.empty { p { (t("No deleted objects on this page.")) } p.hint { (t("Deleted objects can be restored from earlier versions, a snapshot or a history window.")) } }
         } @else {
             p.hint {
-                @if !history.keys.is_empty() || !history.prefixes.is_empty() {
+                @if let Some(first) = history.keys.iter().min_by_key(|entry| &entry.deleted) {
+                    a href=(console_url("history", &[tab_params[0], ("prefix", folder), ("from", &first.point)])) { (t("Restore several of these at once…")) }
+                } @else if !history.prefixes.is_empty() {
                     a href=(console_url("history", &tab_params[..1])) { (t("To restore a whole folder, open History and choose a time before the delete.")) }
                 } @else {
                     (t("To restore a whole folder, run:")) " " code.long { "cairn undo -r s3://BUCKET/FOLDER/" }

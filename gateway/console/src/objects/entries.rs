@@ -60,7 +60,8 @@ impl FolderItem<'_> {
             Some(_) => tf("Select {name}", &[("name", &self.relative_key())]),
             None => tf("Select folder {name}", &[("name", &self.relative_key())]),
         };
-        html! { input type="checkbox" name=(self.form_field_name()) value=(uri_encode(self.key)) aria-label=(label); }
+        // After Back, a browser would restore the ticks by position, although the rows may have moved.
+        html! { input type="checkbox" autocomplete="off" name=(self.form_field_name()) value=(uri_encode(self.key)) aria-label=(label); }
     }
 
     fn icon(&self) -> Markup {
@@ -131,7 +132,7 @@ fn render_table(query: FolderQuery<'_>, items: &[FolderItem<'_>]) -> Markup {
         table.listing {
             thead {
                 tr {
-                    td.tick { input type="checkbox" id="all" aria-label=(t("Select all on this page")); }
+                    td.tick { input type="checkbox" autocomplete="off" id="all" aria-label=(t("Select all on this page")); }
                     (heading(SortColumn::Name, "")) (heading(SortColumn::Size, "number")) (heading(SortColumn::Modified, "wide"))
                     th { span.unseen { (t("Actions")) } }
                 }
@@ -184,7 +185,7 @@ fn render_grid(items: &[FolderItem<'_>]) -> Markup {
         });
     }
     html! {
-        label.check { input type="checkbox" id="all"; (t("Select all on this page")) }
+        label.check { input type="checkbox" autocomplete="off" id="all"; (t("Select all on this page")) }
         ul.grid { @for tile in tiles { (tile) } }
         @if has_skipped {
             p.hint { (tf("Previews are limited to {each} per image and {total} per page. Open an image to see it.", &[("each", &format_size(MAX_PREVIEW_LEN)), ("total", &format_size(MAX_TOTAL_PREVIEW_LEN))])) }

@@ -27,7 +27,10 @@ pub(super) async fn list_folder_page(
 ) -> Result<FolderPage, S3Error> {
     let mut query = query;
     let mut is_search_by_prefix = false;
-    if !query.search.is_empty() {
+    if query.search.trim_end_matches('/').contains('/') {
+        // No name contains a slash, so this is the start of a path.
+        query = FolderQuery { prefix: query.search, search: "", ..query };
+    } else if !query.search.is_empty() {
         if let Some(listing) = scan_for_page(request, query, page_len).await? {
             return Ok(FolderPage { listing, is_search_by_prefix, is_unsorted: false });
         }

@@ -1,6 +1,7 @@
 //! Facts for a request's access log lines and for the list of refusals, collected along with its audit entry.
 
 use cairn_gateway_protocol::error::Code;
+use cairn_gateway_protocol::origin::ClientOrigin;
 
 /// Facts for the access log that only authorization and the operation know. Both record them through the request's
 /// audit trail.
@@ -23,9 +24,13 @@ pub struct LoggedDeletion {
 }
 
 /// Why a request was refused, kept for a request that is neither logged nor traced. Unlike an audit entry, it costs
-/// almost nothing unless an action is denied.
+/// little unless an action is denied.
 #[derive(Default)]
 pub(super) struct RefusalNotes {
+    pub origin: Option<ClientOrigin>,
+    pub access_key: String,
+    /// The source of a copy or rename.
+    pub source: String,
     /// Set if the last action that was evaluated was denied.
     pub denial: Option<Denial>,
     pub rejection: Option<Rejection>,

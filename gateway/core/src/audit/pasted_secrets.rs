@@ -52,6 +52,7 @@ impl RecordedNames<'_> {
         let unknown_key = access_key_in_path(path).filter(is_unknown);
         let mut suspects = Vec::from_iter(unknown_key);
         if !self.has_succeeded {
+            suspects.extend(signature_in_key(self.key));
             let user_path = name_after_route(&USER_ROUTES, path);
             if [Code::NoSuchUser, Code::XMinioAdminNoSuchUser].iter().any(|code| code.as_str() == self.error) {
                 suspects.extend(user_path.and_then(|rest| rest.split('/').next()));
@@ -85,6 +86,11 @@ impl RecordedNames<'_> {
 /// Returns the text in the place of the access key, if `path`, which is below `/_cairn/`, is a route that takes one.
 pub fn access_key_in_path(path: &str) -> Option<&str> {
     name_after_route(&KEY_ROUTES, path)
+}
+
+/// Returns the signature of a presigned URL whose query has become part of the object key, because its `?` was encoded.
+fn signature_in_key(key: &str) -> Option<&str> {
+    key.split_once('?')?.1.split_once("Signature=")?.1.split('&').next()
 }
 
 fn group_member_in_path(path: &str) -> Option<&str> {

@@ -18,7 +18,7 @@ use cairn_gateway_protocol::operation::RequestTarget;
 use cairn_gateway_protocol::origin::ClientOrigin;
 use cairn_gateway_protocol::xml::format_rfc_3339;
 use cairn_storage_base::types::now_ms;
-use http::{HeaderMap, HeaderValue, Method, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -158,9 +158,7 @@ impl AuditTrail {
             address: origin.map(|origin| origin.address),
             tls: origin.is_some_and(|origin| origin.secure),
             user_agent: truncated_header_text(headers.get(header::USER_AGENT)),
-            source: truncated_header_text(
-                headers.get("x-amz-copy-source").or_else(|| headers.get("x-amz-rename-source")),
-            ),
+            source: source_header_text(headers),
             ..AuditEntry::default()
         };
         let state = TrailState {
@@ -176,16 +174,19 @@ impl AuditTrail {
 
     /// Makes a trail that records nothing else keep the reason for a refusal.
     #[inline]
-    pub fn with_refusal_notes(mut self) -> Self {
-        self.refusal_notes = self.state.is_none().then(Arc::default);
+    pub fn with_refusal_notes(mut self, origin: Option<ClientOrigin>, headers: &HeaderMap) -> Self {
+        let new_notes = || RefusalNotes { origin, source: source_header_text(headers), ..RefusalNotes::default() };
+        self.refusal_notes = self.state.is_none().then(|| Arc::new(Mutex::new(new_notes())));
         self
     }
 
     /// Converts the notes of [`Self::with_refusal_notes`] into a trail that is not logged. Returns `None` for a trail
     /// without such notes.
     pub fn expand_refusal_notes(&self, request_id: &str) -> Option<Self> {
-        let RefusalNotes { denial, rejection } = std::mem::take(&mut *self.refusal_notes.as_ref()?.lock());
-        let trail = Self::new(None, request_id, None, &HeaderMap::new());
+        let RefusalNotes { origin, access_key, source, denial, rejection } =
+            std::mem::take(&mut *self.refusal_notes.as_ref()?.lock());
+        let trail = Self::new(None, request_id, origin, &HeaderMap::new());
+        trail.update_entry(|entry| (entry.access_key, entry.source) = (access_key, source));
         if let Some(Denial { action, reason }) = denial {
             trail.update_entry(|entry| (entry.action, entry.allowed, entry.because) = (action, Some(false), reason));
         }
@@ -254,6 +255,9 @@ impl AuditTrail {
     /// key that exists, because an unknown value may be a misplaced secret.
     #[inline]
     pub fn record_access_key(&self, access_key: &str) {
+        if let Some(notes) = &self.refusal_notes {
+            access_key.clone_into(&mut notes.lock().access_key);
+        }
         self.update_entry(|entry| access_key.clone_into(&mut entry.access_key));
     }
 
@@ -497,6 +501,11 @@ impl AuditEntry {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+fn source_header_text(headers: &HeaderMap) -> String {
+    let copy_source = headers.get(const { HeaderName::from_static("x-amz-copy-source") });
+    truncated_header_text(copy_source.or_else(|| headers.get(const { HeaderName::from_static("x-amz-rename-source") })))
 }
 
 fn truncated_header_text(value: Option<&HeaderValue>) -> String {

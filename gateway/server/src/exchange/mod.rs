@@ -17,7 +17,7 @@ use cairn_gateway_core::routing::extract::require_extension;
 use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::origin::RemotePeer;
+use cairn_gateway_protocol::origin::{ClientOrigin, RemotePeer};
 use cairn_storage_base::request_context::{RequestId, TaskRequestContext};
 use http::{HeaderMap, Response, StatusCode, request};
 use parking_lot::{Mutex, MutexGuard};
@@ -26,6 +26,9 @@ pub(crate) use self::render::ErrorFormat;
 use crate::access_log::AccessLogEntry;
 use crate::cors::CrossOriginRequest;
 use crate::state::ServerState;
+
+/// The name of a CORS preflight in logs and metrics.
+pub(crate) const PREFLIGHT_OPERATION: &str = "Preflight";
 
 /// The level of service that a connection gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +116,9 @@ impl Exchange {
             ),
             false => (
                 TaskRequestContext::new(id),
-                audit.begin_trail(id.as_str(), peer, headers, proxies).with_refusal_notes(),
+                audit
+                    .begin_trail(id.as_str(), peer, headers, proxies)
+                    .with_refusal_notes(peer.map(|peer| ClientOrigin::resolve(peer, headers, proxies)), headers),
             ),
         };
         let facts = ExchangeFacts {

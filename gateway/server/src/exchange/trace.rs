@@ -11,7 +11,7 @@ use cairn_gateway_protocol::operation::Operation;
 use cairn_storage_base::request_context::{RequestId, TimeBreakdown, WaitPhase};
 use http::StatusCode;
 
-use super::{ErrorFormat, ExchangeFacts};
+use super::{ErrorFormat, ExchangeFacts, PREFLIGHT_OPERATION};
 
 /// The most characters of an error's message that are shown.
 const MAX_MESSAGE_LEN: usize = 500;
@@ -49,7 +49,7 @@ pub(super) fn publish_trace(
 /// Adds an S3 request that got 403 while nobody was watching to the gateway's recent refusals.
 pub(super) fn record_untraced_refusal(gateway: &Gateway, facts: &ExchangeFacts, id: RequestId, code: Code) {
     // The other APIs may have a misplaced secret in their paths or errors, which only a full trail can mask.
-    if facts.kind.is_none() {
+    if facts.kind.is_none() && facts.operation != PREFLIGHT_OPERATION {
         return;
     }
     let trail = facts.trail.expand_refusal_notes(id.as_str()).inspect(|trail| {

@@ -25,7 +25,7 @@ use super::authenticate::{self, certificate, reauthenticate};
 use super::console;
 use super::incoming::IncomingRequest;
 use crate::cors::{self, CrossOriginRequest};
-use crate::exchange::ErrorFormat;
+use crate::exchange::{ErrorFormat, PREFLIGHT_OPERATION};
 
 pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let exchange = incoming.exchange.clone();
@@ -40,7 +40,7 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let target = &incoming.target;
     exchange.set_resource(&target.bucket, &target.key);
     if cors::is_preflight(gateway, head, target) {
-        exchange.set_operation_name("Preflight");
+        exchange.set_operation_name(PREFLIGHT_OPERATION);
         authenticate::charge_rate_limit(server, &CallerIdentity::anonymous(), "", head)?;
         return Box::pin(cors::handle_preflight(gateway, head, target)).await;
     }

@@ -57,6 +57,7 @@ pub(super) async fn handle(
     let fields = FormFields::new(file_start.fields, &target.bucket, &file_start.file_name)?;
     let key = fields.object_key()?.to_owned();
     let FormAuthentication { caller, access_key, signature } = authenticate_form(server, &fields, &trail).await?;
+    exchange.lock_facts().caller = Some(caller.clone());
     charge_rate_limit(server, &caller, &access_key, &head)?;
     let lengths = match fields.get("policy") {
         Some(policy) => conditions::check_post_policy(policy, &fields, now_ms())?,

@@ -87,7 +87,10 @@ pub fn render_key(key: &AccessKeyDetails) -> String {
         ("State", key_state_label(key)),
         ("Created", &key.created),
         ("Expires", key.expires.as_deref().unwrap_or("never")),
-        ("Policy", key.policy.as_deref().unwrap_or("none").trim_end()),
+        (
+            "Policy",
+            key.policy.as_deref().unwrap_or("none of its own; `cairn user info` shows what its user may do").trim_end(),
+        ),
     ];
     rows.map(|(label, value)| format!("{label:<13}{value}\n")).concat()
 }

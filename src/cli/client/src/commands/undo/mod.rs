@@ -25,7 +25,9 @@ pub async fn run(session: &ClientSession, args: UndoArgs) -> Result<()> {
 
 async fn undo_path(session: &ClientSession, args: &UndoArgs, period: UndoPeriod) -> Result<()> {
     let object = session.resolve_remote(&args.path).await?;
-    let versioning = object.fetch_versioning().await.context(args.path.clone())?;
+    let versioning = object.fetch_versioning().await.with_context(|| {
+        format!("{}: cannot read the bucket's versioning state (s3:GetBucketVersioning)", args.path)
+    })?;
     // Other stores have no history, and the caller may lack the right to read it.
     let overview = object.fetch_history_overview().await;
     let has_history = overview
