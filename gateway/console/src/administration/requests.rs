@@ -19,7 +19,8 @@ const MAX_SHOWN_REFUSALS: usize = 20;
 const MAX_SHOWN_REQUESTS: usize = 50;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let recent = request.gateway.tracer().recent().watch(authorize_admin_action(request, SERVER_TRACE)?);
+    authorize_admin_action(request, SERVER_TRACE)?;
+    let recent = request.gateway.tracer().recent().watch();
     // An open tab would otherwise fill the audit log, and this page.
     if request.query_param_or_empty("poll") == "1" {
         request.trail().suppress_line();

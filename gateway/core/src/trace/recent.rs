@@ -13,8 +13,6 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::gate::AuthorizedPass;
-
 /// The length of each of the two lists. A request takes about 500 bytes, and at most 10 KiB.
 const MAX_KEPT_REQUESTS: usize = 200;
 /// How long requests are traced after the last call of [`RecentRequests::watch`]. A page in a hidden tab does not
@@ -50,11 +48,7 @@ impl RecentRequests {
     }
 
     /// Returns the latest requests, and has the gateway trace all requests for the next few minutes.
-    pub fn watch(&self, _: AuthorizedPass) -> RecentRequestsView {
-        self.extend_watch()
-    }
-
-    fn extend_watch(&self) -> RecentRequestsView {
+    pub fn watch(&self) -> RecentRequestsView {
         let mut state = self.state.lock();
         state.watched_until = Some(Instant::now() + WATCH_DURATION);
         self.is_watched.store(true, Ordering::Relaxed);
@@ -109,25 +103,25 @@ mod tests {
         let recent = RecentRequests::default();
         record(&recent, "refused", 403);
         record(&recent, "unwatched", 200);
-        recent.extend_watch();
+        recent.watch();
         record(&recent, "watched", 200);
-        let view = recent.extend_watch();
+        let view = recent.watch();
         assert_eq!((keys(&view.refused), keys(&view.all)), (vec!["refused"], vec!["watched"]));
 
         tokio::time::advance(WATCH_DURATION).await;
         record(&recent, "late", 200);
         assert!(!recent.is_watched());
-        let view = recent.extend_watch();
+        let view = recent.watch();
         assert_eq!((keys(&view.refused), keys(&view.all)), (vec!["refused"], vec![]));
     }
 
     #[test]
     fn the_lists_are_bounded_and_successes_do_not_displace_refusals() {
         let recent = RecentRequests::default();
-        recent.extend_watch();
+        recent.watch();
         record(&recent, "refused", 403);
         (0..=MAX_KEPT_REQUESTS).for_each(|number| record(&recent, &number.to_string(), 200));
-        let view = recent.extend_watch();
+        let view = recent.watch();
         assert_eq!(keys(&view.refused), ["refused"]);
         assert_eq!((view.all.len(), keys(&view.all)[0]), (MAX_KEPT_REQUESTS, "200"));
     }
