@@ -248,7 +248,8 @@ mod tests {
             ]}],
             "nodes": [{"node": 7, "lost": 0, "last_copy": 1, "groups": []}],
         })));
-        for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (another form", "without redundancy"] {
+        for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (being converted", "without redundancy"]
+        {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
     }
