@@ -57,11 +57,12 @@ def test_the_status_and_the_console_show_the_sizes_that_a_client_has_stored(new_
         ("history", "history", "History", 137, "cairn snapshot delete"),
         ("deleted-buckets", "deleted buckets", "Deleted buckets", 139, "cairn bucket purge"),
         ("uploads", "unfinished uploads", "Unfinished uploads", 2 * 109, "cairn rm --incomplete"),
-        ("garbage", "garbage", "Garbage", 101 + 103, "cairn gc run --now"),
+        ("garbage", "garbage", "Deleted data, not yet freed", 101 + 103, "cairn gc run --now"),
     ]:
         assert found[kind] == (size * KIB, "exact"), kind
         assert re.search(rf"^{in_text} +{size}\.0 KiB .*{remedy}", text, re.MULTILINE), text
-        assert re.search(rf"{remedy}.*>{size}(\.0)?\sKiB", re.search(f"<td>{in_console}<.*?</tr>", page)[0])
+        # The console gives no advice while there is enough space.
+        assert re.search(rf"<td>{in_console}</td><td[^>]*>{size}(\.0)?\sKiB", page)
 
 
 def fill(bucket):
@@ -89,6 +90,9 @@ def test_storage_full_names_old_versions_but_no_size_or_bucket(mount, new_node):
     status = node.wait_for(reports("held by old versions"))
     [old] = (holder["bytes"] for holder in status["space_holders"] if holder["kind"] == "old-versions")
     assert old == sum(version["Size"] for version in bucket.versions() if not version["IsLatest"])
+    assert re.search(
+        "<td>Earlier versions<div[^>]*>[^<]*lifecycle rule", Console(node.process, ROOT).get("overview").text
+    )
 
 
 @pytest.mark.full
