@@ -27,12 +27,12 @@ async fn a_synced_write_survives_reopening() {
 async fn large_memtables_are_flushed_on_close() {
     let dir = tempfile::tempdir().unwrap();
     let key = keys::log_entry_key(GroupId(1), ReplicaId(1), 0);
-    let commands = bytes::Bytes::from(vec![7; MIN_FLUSH_AT_CLOSE_BYTES as usize]);
+    let commands = bytes::Bytes::from(vec![7; MIN_FLUSH_BYTES as usize]);
     {
         let db = try_open_db(disk(1), dir.path()).unwrap();
         let entry = RaftDbChange::PutEntry { key, head: Vec::new(), commands: commands.clone() };
         db.writer().write(vec![vote_change(7), entry], true).await.unwrap();
-        assert!(db.int_property(LOG_FAMILY, "rocksdb.cur-size-all-mem-tables") >= MIN_FLUSH_AT_CLOSE_BYTES);
+        assert!(db.int_property(LOG_FAMILY, "rocksdb.cur-size-all-mem-tables") >= MIN_FLUSH_BYTES);
         db.set_compaction_enabled(true);
         db.flush_and_close();
     }

@@ -24,6 +24,7 @@ pub(crate) mod snapshot_space;
 mod tombstones;
 mod tuning;
 mod watermark;
+mod write_ahead_log;
 pub(crate) mod writer;
 
 use std::collections::HashSet;
@@ -110,6 +111,7 @@ pub struct DiskDb {
     /// The fsynced sequence number last saved in the watermark file, by which the next start detects lost writes.
     saved_watermark: AtomicU64,
     watermark_lock: Mutex<()>,
+    periodic_flush_lock: Mutex<()>,
     /// Limits the number of concurrent queries that read the disk.
     readers: Arc<Semaphore>,
     /// The threads that load the rows of committed entries before they are applied.
@@ -139,9 +141,9 @@ pub struct DiskDb {
 /// The maximum number of concurrent queries per disk.
 const MAX_CONCURRENT_READERS: usize = 32;
 
-/// Memtables of at least this many bytes are flushed on close. Less is replayed quickly from the write-ahead log at the
-/// next start; for more, replay takes several times as long as a flush.
-const MIN_FLUSH_AT_CLOSE_BYTES: u64 = 4 << 20;
+/// The fewest bytes that are worth a flush before the memtables are full. Less is replayed quickly from the write-ahead
+/// log at the next start; for more, replay takes several times as long as a flush.
+const MIN_FLUSH_BYTES: u64 = 4 << 20;
 
 impl DiskDb {
     /// Opens the database at `path` (`DIR/meta`), or creates it. Blocks the thread.
@@ -199,6 +201,7 @@ impl DiskDb {
             writer,
             saved_watermark,
             watermark_lock,
+            periodic_flush_lock: Mutex::default(),
             readers,
             preload_threads: BlockingThreadLimit::new(memory::scale_to_budget(crate::preload::THREADS_PER_DISK, 4)),
             family_names: names,
@@ -305,10 +308,8 @@ impl DiskDb {
 
     /// Estimates the unflushed bytes, which the next start would write to table files. Blocks the thread.
     pub fn estimate_unflushed_bytes(&self) -> u64 {
-        let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
-        let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
         // Take the smaller estimate: memtables grow in blocks, and write-ahead logs also hold flushed data.
-        self.memtable_bytes().min(logs.filter_map(|log| log.metadata().ok()).map(|log| log.len()).sum())
+        self.memtable_bytes().min(self.write_ahead_log_bytes())
     }
 
     /// Returns the size of the database's files. Blocks the thread.
@@ -437,10 +438,7 @@ impl DiskDb {
         // Do these first: if the flush times out, everything after it is abandoned too.
         self.writer.drain_and_stop();
         self.save_watermark_if_advanced();
-        if self.memtable_bytes() >= MIN_FLUSH_AT_CLOSE_BYTES
-            && self.is_compaction_enabled()
-            && !self.writer.has_failed()
-        {
+        if self.memtable_bytes() >= MIN_FLUSH_BYTES && self.is_compaction_enabled() && !self.writer.has_failed() {
             // Otherwise a flush may wait for compactions.
             self.set_compaction_enabled(false);
             self.flush_memtables();

@@ -1,5 +1,5 @@
-//! Periodic Raft maintenance: purges long logs, detects stopped replicas and records each disk's fsynced position in
-//! its watermark file.
+//! Periodic Raft maintenance: purges long logs, flushes memtables, detects stopped replicas and records each disk's
+//! fsynced position in its watermark file.
 
 use std::collections::HashMap;
 use std::sync::Weak;
@@ -16,6 +16,8 @@ use crate::settings::RaftSettings;
 
 /// The number of maintenance rounds between updates of the watermark files, which record each disk's fsynced position.
 const ROUNDS_PER_WATERMARK: u32 = 6;
+/// The number of maintenance rounds between checks of the write-ahead logs' sizes: two minutes by default.
+const ROUNDS_PER_WRITE_AHEAD_LOG_CHECK: u32 = 240;
 
 pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
     let mut round = 0u32;
@@ -64,6 +66,9 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
         if round.is_multiple_of(ROUNDS_PER_WATERMARK) {
             spawn_watermark_saves(&registry);
             spawn_tombstone_flushes(&registry);
+        }
+        if round.is_multiple_of(ROUNDS_PER_WRITE_AHEAD_LOG_CHECK) {
+            spawn_write_ahead_log_flushes(&registry);
         }
     }
 }
@@ -135,6 +140,14 @@ fn spawn_tombstone_flushes(registry: &ReplicaRegistry) {
         // A disk that is short of space is flushed by `DiskDb::reclaim_space`, in steps that fit.
         if db.has_tombstones_to_flush() && registry.space_levels.level_of(db.disk()) == SpaceLevel::Ample {
             drop(runtime::spawn_blocking(move || db.flush_tombstone_heavy_memtables()));
+        }
+    }
+}
+
+fn spawn_write_ahead_log_flushes(registry: &ReplicaRegistry) {
+    for db in registry.disk_dbs() {
+        if registry.space_levels.level_of(db.disk()) == SpaceLevel::Ample {
+            drop(runtime::spawn_blocking(move || db.flush_if_write_ahead_log_is_long()));
         }
     }
 }
