@@ -482,3 +482,22 @@ async fn durable_chunks_widen_the_window() {
     store_chunks(&data_path, 3).await.unwrap();
     assert!(window.lock().permits_for(8 << 20, Instant::now()) < 8 << 20);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_wider_window_leaves_more_last_copies_to_the_background() {
+    let block = Bytes::from(vec![0; UPLOAD_BLOCK_LEN]);
+    for (recent_mib, expected) in [(0, 8), (4000, 64)] {
+        let fake = FakeDataCluster::new(3);
+        fake.set_faults(2, |faults| faults.put_delay = FOREVER);
+        let settings = DataSettings { pool_bytes: 4 << 30, background_bytes: 64 << 20, ..settings() };
+        let writer = fake.data_path(settings).shared.writer.clone();
+        writer.window.lock().record_stored(recent_mib << 20, Instant::now());
+        let mut in_background = 0;
+        for number in 0..=expected {
+            let id = ChunkId::from_content(GROUP, &u16::to_le_bytes(number));
+            let chunk = writer.write_chunk(id, vec![block.clone()], 8 << 20, None, Instant::now()).await.unwrap();
+            in_background += u16::from(chunk.background_task.is_some());
+        }
+        assert_eq!(in_background, expected, "after {recent_mib} MiB");
+    }
+}

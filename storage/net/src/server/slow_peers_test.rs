@@ -125,6 +125,16 @@ async fn a_receiver_that_is_fast_or_alone_costs_one_read() {
     assert_eq!(disk.reads.load(Relaxed), 4);
 }
 
+/// Without a `Content-Length`, a dedicated connection fails, and the read is silently repeated over HTTP/2.
+#[tokio::test(start_paused = true)]
+async fn short_and_long_responses_state_their_length() {
+    let (chunk, _) = stored_chunk(usize::MAX);
+    for range in [0..512 << 10, WHOLE_CHUNK] {
+        let body = chunk.clone().read_range_as_body(range.clone()).await.ok().unwrap();
+        assert_eq!(axum::body::HttpBody::size_hint(&body).exact(), Some(range.len() as u64));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_failed_second_read_aborts_the_response_and_a_dropped_response_frees_its_memory() {
     let (chunk, _) = stored_chunk(2);
