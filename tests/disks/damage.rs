@@ -252,10 +252,11 @@ async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disks_that_share_a_file_system_cause_a_warning() {
-    let (server, _) = start_with_bucket(2).await;
+    let (server, _) = start_with_bucket(3).await;
     wait_until_healthy(&server).await;
     let status = cli_stdout(&server, &["status"]).await;
     let warning = status.lines().find(|line| line.contains("share one file system")).expect("a warning");
     assert!(server.disks().iter().all(|disk| warning.contains(&*disk.to_string_lossy())), "{warning}");
     assert!(server.log_tail().contains("share one file system"));
+    assert!(status.contains("any 1 disk; disks that share a file system fail together"), "{status}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_gateway_console_calls::call::S3Call;
 use cairn_gateway_console_calls::listing::percent_decode;
-use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 use tokio::time::{Instant, timeout_at};
 
@@ -37,7 +37,11 @@ pub(super) async fn render_table(request: &ConsoleRequest) -> Markup {
     let deadline = Instant::now() + COUNT_TIMEOUT;
     let list_buckets =
         request.call_s3_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_COUNTED_BUCKETS));
-    let Ok(Ok(list)) = timeout_at(deadline, Box::pin(list_buckets)).await else { return html! {} };
+    let list = match timeout_at(deadline, Box::pin(list_buckets)).await {
+        Ok(Ok(list)) => list,
+        Ok(Err(error)) if error.code == Code::AccessDenied => return html! {},
+        Ok(Err(_)) | Err(_) => return render_sizes(request, &[], false),
+    };
     let names = list.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket"));
     let buckets =
         names.map(|bucket| BucketSize { name: bucket.child_text("Name").to_owned(), ..BucketSize::default() });
@@ -46,6 +50,10 @@ pub(super) async fn render_table(request: &ConsoleRequest) -> Markup {
     let is_complete = list.child_text("ContinuationToken").is_empty() && sizes.iter().all(|size| size.is_complete);
     sizes.retain(|size| size.bytes > 0);
     sizes.sort_by_key(|size| Reverse(size.bytes));
+    render_sizes(request, &sizes, is_complete)
+}
+
+fn render_sizes(request: &ConsoleRequest, sizes: &[BucketSize], is_complete: bool) -> Markup {
     html! {
         @if !sizes.is_empty() || !is_complete { h2.part { (t("Largest buckets")) } }
         @if !sizes.is_empty() {

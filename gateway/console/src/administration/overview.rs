@@ -43,8 +43,9 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
         );
         let status = status.await.ok().and_then(Result::ok);
         let largest_buckets = match buckets {
-            Some((1.., _)) => Box::pin(largest_buckets::render_table(request)).await,
-            _ => html! {},
+            Some((0, _)) => html! {},
+            _ if is_poll => html! {},
+            _ => Box::pin(largest_buckets::render_table(request)).await,
         };
         html! {
             (cluster::render_live_heading(t("Overview"), status.as_ref()))

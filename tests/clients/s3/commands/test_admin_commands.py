@@ -58,6 +58,11 @@ def test_a_key_is_disabled_and_enabled(shared, cairn):
     cairn("key", "enable", key["access_key"])
     assert s3.list_buckets()["Buckets"] == []
 
+    assert "none of its keys work" not in cairn("user", "info", "bert")
+    cairn("user", "disable", "bert")
+    assert "none of its keys work" in cairn("user", "info", "bert")
+    assert "none of its keys work" in cairn("key", "list", "bert")
+
 
 def test_the_cluster_keeps_its_settings(cairn):
     assert cairn("config", "show", "--json")["out_after_ms"] == 42 * 60_000

@@ -119,11 +119,19 @@ fn add_metadata_problem(findings: &mut HealthFindings, disk: &DiskEntry, conditi
     findings.add(Health::Degraded, "metadata-damaged", cause, action);
 }
 
-pub(super) fn file_system_warnings(observation: &ClusterObservation) -> Vec<String> {
-    let mut warnings = Vec::new();
+/// Returns the paths of the disks that share a file system, by node and file system.
+pub(super) fn shared_file_systems(observation: &ClusterObservation) -> BTreeMap<(u64, u64), Vec<&str>> {
     let mut paths: BTreeMap<(u64, u64), Vec<&str>> = BTreeMap::new();
     for (disk, condition) in disk_conditions(observation) {
         paths.entry((disk.node.0, condition.file_system)).or_default().push(&condition.path);
+    }
+    paths.retain(|_, paths| paths.len() > 1);
+    paths
+}
+
+pub(super) fn file_system_warnings(observation: &ClusterObservation) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (disk, condition) in disk_conditions(observation) {
         if !condition.can_punch {
             warnings.push(format!(
                 "the file system of {} on node {} cannot punch holes (free a part of a file), so deleted data frees \
@@ -133,7 +141,7 @@ pub(super) fn file_system_warnings(observation: &ClusterObservation) -> Vec<Stri
             ));
         }
     }
-    for ((node, _), mut paths) in paths.into_iter().filter(|(_, paths)| paths.len() > 1) {
+    for ((node, _), mut paths) in shared_file_systems(observation) {
         paths.sort_unstable();
         warnings.push(format!(
             "the disks {} of node {node} share one file system, so they fail together and each reports the same free space: \

@@ -147,7 +147,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
             .map(|(_, it)| ReportedProblem { kind: it.kind.to_owned(), cause: it.cause, action: it.action })
             .collect(),
         warnings,
-        tolerance: describe_tolerance(achieved),
+        tolerance: describe_tolerance(achieved, observation),
         cluster: map.cluster.to_string(),
         epoch: map.epoch.0,
         generation: map.generation.stamp().number.into(),
@@ -255,8 +255,12 @@ fn tolerance_evidence(observation: &ClusterObservation) -> ChunkEvidence {
 }
 
 fn describe_tolerance(
-    CurrentTolerance { tolerance, text, shortfall, unknown, .. }: CurrentTolerance,
+    CurrentTolerance { tolerance, mut text, shortfall, unknown, .. }: CurrentTolerance,
+    observation: &ClusterObservation,
 ) -> ReportedTolerance {
+    if unknown.is_none() && !damage::shared_file_systems(observation).is_empty() {
+        text += "; disks that share a file system fail together";
+    }
     let [disks, nodes, racks] = [tolerance.disks, tolerance.nodes, tolerance.racks].map(|count| count as u64);
     ReportedTolerance { disks, nodes, racks, unknown: unknown.is_some(), text, shortfall }
 }

@@ -218,7 +218,7 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
             let details = endpoint.call(routes::user(&user)).await?;
             let first_key = output::first_access_key(&details.user);
             print_json_or_text(&endpoint, &json!({ "keys": details.keys, "first_key": first_key }), || {
-                print_or_exit(&output::render_keys(&details.keys));
+                print_or_exit(&output::render_keys(&details));
                 if let Some(key) = first_key {
                     errln!("The user also has the first key {key}.");
                 }

@@ -53,13 +53,14 @@ pub fn render_users(UserList { users }: &UserList) -> String {
     row("USER ID", "ACCESS KEY", "NAME") + &rows.collect::<String>()
 }
 
-pub fn render_user(UserDetails { user, permissions, groups, keys: additional }: &UserDetails) -> String {
+pub fn render_user(details: &UserDetails) -> String {
+    let UserDetails { user, permissions, groups, .. } = details;
     let path = &permissions.path;
     let state = state_label(permissions.disabled);
     let groups = join_names(groups);
     let first = first_access_key(user).map(|key| format!("{key:<24}(first access key)\n")).unwrap_or_default();
     format!("User      {}\nPath      {path}\nUser id   {}\nState     {state}\n", user.name, user.user_id)
-        + &format!("Groups    {groups}\n{}\n{first}{}", render_attached_policies(permissions), render_keys(additional))
+        + &format!("Groups    {groups}\n{}\n{first}{}", render_attached_policies(permissions), render_keys(details))
 }
 
 /// Returns the access key that a user was created with. The placeholder for none contains spaces, as no real key does.
@@ -67,7 +68,7 @@ pub fn first_access_key(user: &UserSummary) -> Option<&str> {
     Some(user.access_key.as_str()).filter(|key| !key.contains(' '))
 }
 
-pub fn render_keys(keys: &[AccessKeyDetails]) -> String {
+pub fn render_keys(UserDetails { keys, permissions, .. }: &UserDetails) -> String {
     let row = |[key, state, expires, policy, description]: [&str; 5]| {
         format!("{key:<24}{state:<10}{expires:<26}{policy:<10}{description}\n")
     };
@@ -76,7 +77,8 @@ pub fn render_keys(keys: &[AccessKeyDetails]) -> String {
         let policy = if key.policy.is_some() { "yes" } else { "no" };
         row([&key.access_key, key_state_label(key), expires, policy, &key.description])
     });
-    row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>()
+    let note = if permissions.disabled { "The user is disabled, so none of its keys work.\n" } else { "" };
+    row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>() + note
 }
 
 pub fn render_key(key: &AccessKeyDetails) -> String {
