@@ -43,11 +43,15 @@ MASK = re.compile("|".join(f"(?:{pattern})" for pattern in IDS_AND_TIMES))
 # These describe the process or its disks. JSON must keep its fields, and other bodies are not compared.
 MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|scrub|site|config)[\w/]*)")
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
-# The console's pages and files that this release has redesigned. Their statuses and headers are still compared.
+# The console's pages and files that this release has redesigned. Their statuses and headers are still compared, apart
+# from the ETag, and they must keep all their forms and fields.
 REDESIGNED_PAGES = re.compile(r"/_cairn/console/(objects|settings|usage|users?|keys|assets/console\.css)\?.*")
+FORMS_AND_FIELDS = re.compile(rb'<form [^>]*?action="([^"?]+)|<(?:input|select|textarea|button) [^>]*?\bname="([^"]+)')
+# The filter of the objects page now sends `search`. Links with `filter` still work.
+REPLACED_FIELDS = {b"filter"}
 
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
-EXPECTED = []
+EXPECTED = [("`cairn metadata-group pin`", "admin/v1/metadata-groups/", {403, 405}, {400, 403})]
 
 # The elements of a listing before its entries, and the phrase of the changelog about their order and the empty markers.
 LISTING_HEAD = re.compile(r"<(Name|Bucket)>.*?(?=<IsTruncated>)")
@@ -109,6 +113,10 @@ def without_added_text(response):
     return dataclasses.replace(response, body=body, headers=headers)
 
 
+def without_etag(response):
+    return dataclasses.replace(response, headers=[header for header in response.headers if header[0] != "etag"])
+
+
 def difference(request, old, new):
     """Describes how two responses differ, or returns None."""
     target = getattr(request, "target", "").replace("%2F", "/")
@@ -117,7 +125,12 @@ def difference(request, old, new):
         before, after = ({field.split(":")[0] for field in fields(json.loads(it.body), "")} for it in (old, new))
         if lost := {field for field in before - after if "[]" not in field}:
             return f"lost fields {lost}"
-    is_measured = is_measured or REDESIGNED_PAGES.fullmatch(target)
+    if REDESIGNED_PAGES.fullmatch(target):
+        before, after = ({b"".join(found) for found in FORMS_AND_FIELDS.findall(it.body)} for it in (old, new))
+        if lost := before - after - REPLACED_FIELDS:
+            return f"lost forms or fields {sorted(lost)}"
+        old, new = without_etag(old), without_etag(new)
+        is_measured = True
     for before, after in zip(comparable(request, old, is_measured), comparable(request, new, is_measured), strict=True):
         if before != after:
             before, after = str(before), str(after)
