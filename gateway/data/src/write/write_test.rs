@@ -485,7 +485,6 @@ async fn durable_chunks_widen_the_window() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wider_window_leaves_more_last_copies_to_the_background() {
-    let block = Bytes::from(vec![0; UPLOAD_BLOCK_LEN]);
     for (recent_mib, expected) in [(0, 8), (4000, 64)] {
         let fake = FakeDataCluster::new(3);
         fake.set_faults(2, |faults| faults.put_delay = FOREVER);
@@ -494,8 +493,10 @@ async fn a_wider_window_leaves_more_last_copies_to_the_background() {
         writer.window.lock().record_stored(recent_mib << 20, Instant::now());
         let mut in_background = 0;
         for number in 0..=expected {
-            let id = ChunkId::from_content(GROUP, &u16::to_le_bytes(number));
-            let chunk = writer.write_chunk(id, vec![block.clone()], 8 << 20, None, Instant::now()).await.unwrap();
+            // The budget is charged the chunk's length in the body, however short its stored bytes are.
+            let stored = Bytes::from(format!("chunk {number}"));
+            let id = ChunkId::from_content(GROUP, &stored);
+            let chunk = writer.write_chunk(id, vec![stored], 8 << 20, None, Instant::now()).await.unwrap();
             in_background += u16::from(chunk.background_task.is_some());
         }
         assert_eq!(in_background, expected, "after {recent_mib} MiB");
