@@ -83,6 +83,15 @@ pub fn corrupt_object_record(disk: &Path, number: u64) {
 async fn stopped_server_with_objects(disks: usize) -> TestServer {
     let mut server = TestServer::start(disks, &["--metadata-groups", "1"]).await;
     put_inline_objects(&server.s3()).await;
+    // A write is acknowledged before the followers have applied it.
+    eventually("all voters have applied the last write", TIMEOUT, async || {
+        let metrics = server.scrape_metrics().await;
+        let is_applied_index =
+            |line: &&str| line.starts_with("cairn_raft_applied_index{") && line.contains(r#"group="1""#);
+        let indexes: Vec<_> = metrics.lines().filter(is_applied_index).map(|line| line.rsplit(' ').next()).collect();
+        indexes.len() == disks && indexes.iter().all(|index| *index == indexes[0])
+    })
+    .await;
     assert!(server.terminate().await.success());
     server
 }
