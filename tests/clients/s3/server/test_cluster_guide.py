@@ -13,6 +13,8 @@ from harness.pages import PATH, answers, blocks, follow, running, section
 from harness.tools import eventually, run
 
 GUIDE, RUNBOOKS = "guide/cluster.md", "guide/runbooks.md"
+# The cluster ID, and a remark that the guide's separate drives do not get, unlike the directories used here.
+STATUS_DIFFERENCES = "[0-9a-f]{32}|(?<=any 1 node)(; disks that share a file system fail together)?"
 
 
 class Machine:
@@ -78,7 +80,7 @@ def test_an_object_outlives_the_replacement_of_disks_and_nodes(machines):
         machine.start()
     eventually(lambda: answers(f"http://{first.listen}/_cairn/health/ready"))
     wait_until_healthy(6)
-    follow(section(GUIDE, "Three nodes").split("**3.")[1], first.home, variables, varying="[0-9a-f]{32}")
+    follow(section(GUIDE, "Three nodes").split("**3.")[1], first.home, variables, varying=STATUS_DIFFERENCES)
     (first.home / "data").write_text(data := os.urandom(1 << 20).hex())
     cairn("mb", "s3://photos")
     cairn("cp", first.home / "data", "s3://photos/")
