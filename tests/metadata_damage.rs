@@ -12,7 +12,7 @@ use crate::harness::{TestS3Client, TestServer, eventually, seeded_body};
 
 const BUCKET: &str = "small";
 const OBJECTS: u64 = 450;
-/// Stored in blob files. Together they are enough for a clean stop to flush the write-ahead log.
+/// Large enough to be stored in blob files.
 const OBJECT_LEN: usize = 12_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -92,6 +92,9 @@ async fn stopped_server_with_objects(disks: usize) -> TestServer {
         indexes.len() == disks && indexes.iter().all(|index| *index == indexes[0])
     })
     .await;
+    // The scan flushes all memtables. A clean stop may leave the last few MiB in the write-ahead log.
+    let (code, report) = server.run_cli(&["fsck", "--verify"]).await;
+    assert_eq!(code, 0, "{report}");
     assert!(server.terminate().await.success());
     server
 }
