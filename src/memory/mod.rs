@@ -16,6 +16,7 @@
 //! Listings, inventory reports and metadata repair have limits of their own. `scripts/soak-memory` checks a budget
 //! under mixed load.
 
+mod allocator;
 mod host;
 #[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
 mod huge_pages;
@@ -60,6 +61,7 @@ pub fn install_budget(settings: &MemorySettings, process: ProcessRoles) -> Resul
         gauge!("cairn_memory_limit_bytes", "part" => part.name()).set(budget.limit(part) as f64);
     }
     ensure!(budget.install(), "the memory budget is already set");
+    allocator::adapt_to_budget(total);
     memory::set_disk_count(process.disks);
     if settings.body_pool.is_none() {
         memory::allow_lending_to_uploads();
