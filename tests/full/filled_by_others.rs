@@ -4,14 +4,13 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use rustix::process::Signal;
 
-use super::{fill_free_space, mount_small_disks};
+use super::{exhaust_inodes, fill_free_space, mount_small_disks};
 use crate::harness::{TestS3Client, TestServer, TmpfsDisk, cairn_command, eventually, seeded_body};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,13 +77,8 @@ impl SharedDiskServer {
         assert!(status.contains("waiting for free space"), "{status}");
     }
 
-    /// Takes all inodes. The free bytes do not show that, so that the server learns of it from a failed write.
     fn exhaust_inodes(&self) {
-        let remounted = Command::new("mount").args(["-o", "remount,nr_inodes=512"]).arg(&self.disk.0).status();
-        assert!(remounted.expect("mount runs").success());
-        let created =
-            (0..512).take_while(|number| File::create(self.filler_directory().join(number.to_string())).is_ok());
-        assert!(created.count() < 512);
+        exhaust_inodes(&self.disk, &self.filler_directory());
     }
 
     async fn gets_storage_full(&self, method: &str, key: &str, bytes: Vec<u8>) -> bool {

@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use http::StatusCode;
+use rustix::process::Signal;
 
 use crate::harness::{TestS3Client, TestServer, TmpfsDisk, eventually, seeded_body};
 
@@ -139,18 +141,18 @@ async fn in_full_small_objects_are_rejected_before_the_disks_are_full_and_space_
     assert_sample_readable(&s3, "full", &stored).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches_up() {
+/// Starts a server on one small disk and two large ones, and creates the bucket `full`.
+async fn start_with_one_small_disk() -> Option<(TestServer, TmpfsDisk)> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let Some(mut disks) = mount_small_disks(directory.path(), 1, 256) else { return };
-    let small = disks.remove(0);
+    let small = mount_small_disks(directory.path(), 1, 256)?.remove(0);
     let paths = vec![small.0.clone(), directory.path().join("disk2"), directory.path().join("disk3")];
-    let mut server = TestServer::start_on(directory, paths, ARGUMENTS).await;
-    let s3 = server.s3();
-    s3.create_bucket("full").await;
-    let filler = small.0.join("stranger");
-    fill_file_system(&filler);
-    // The other disks keep accepting writes, more than the full disk could hold.
+    let server = TestServer::start_on(directory, paths, ARGUMENTS).await;
+    server.s3().create_bucket("full").await;
+    Some((server, small))
+}
+
+/// Writes more small objects than the small disk's ballast has space for. Returns the stored keys.
+async fn put_on_the_large_disks(s3: &TestS3Client) -> Vec<String> {
     let mut stored = Vec::new();
     for batch in 0..60u64 {
         let numbers: Vec<u64> = (batch * 100..(batch + 1) * 100).collect();
@@ -167,6 +169,27 @@ async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches
         }
     }
     assert!(stored.len() > 5_000, "the others go on: {}", stored.len());
+    stored
+}
+
+async fn wait_until_all_disks_caught_up(server: &TestServer) {
+    eventually("the disk has caught up", Duration::from_secs(180), || async {
+        server.sum_metric("cairn_disk_up", "").await == 3.0 && replicas_are_in_sync(server).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches_up() {
+    let Some((mut server, small)) = start_with_one_small_disk().await else { return };
+    // A write that precedes the server's next measurement may fail, which the next test covers. The server is paused
+    // because its writes would make the allocation fail and start over, so that it would see the space return.
+    server.send_signal(Signal::STOP);
+    fill_file_system(&small.0.join("stranger"));
+    server.send_signal(Signal::CONT);
+    eventually("the server sees the full disk", Duration::from_secs(30), async || server.has_logged("disk is full"))
+        .await;
+    let stored = put_on_the_large_disks(&server.s3()).await;
     assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0, "the full disk is there");
     // After a kill, the full disk can be reopened using the space that its ballast reserved.
     fill_file_system(&small.0.join("stranger2"));
@@ -179,11 +202,46 @@ async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches
     for name in ["stranger", "stranger2", "stranger3"] {
         let _ = fs::remove_file(small.0.join(name));
     }
-    eventually("the disk has caught up", Duration::from_secs(180), || async {
-        server.sum_metric("cairn_disk_up", "").await == 3.0 && replicas_are_in_sync(&server).await
+    wait_until_all_disks_caught_up(&server).await;
+    assert_sample_readable(&s3, "full", &stored).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_disk_that_is_reopened_with_little_space_is_not_filled_by_its_backlog() {
+    let Some((server, small)) = start_with_one_small_disk().await else { return };
+    let s3 = server.s3();
+    let filler = small.0.join("stranger");
+    let empty_files = small.0.join("empty");
+    File::create(&filler).expect("a file");
+    fs::create_dir(&empty_files).expect("a directory");
+    exhaust_inodes(&small, &empty_files);
+    eventually("the database fails", Duration::from_secs(30), async || {
+        let _ = s3.try_delete("full", "missing").await;
+        server.has_logged("serves only reads")
     })
     .await;
+    let stored = put_on_the_large_disks(&s3).await;
+
+    fill_free_space(&filler, 12 << 20);
+    fs::remove_dir_all(&empty_files).expect("the inodes are freed");
+    eventually("the disk is reopened", Duration::from_secs(30), async || server.has_logged("a disk is back")).await;
+    // The backlog arrives within a second, unless the disk refuses it.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(server.sum_metric("cairn_disk_failures_total", "").await, 1.0, "the disk does not fail again");
+    assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0);
+
+    fs::remove_file(&filler).expect("the space is freed");
+    wait_until_all_disks_caught_up(&server).await;
     assert_sample_readable(&s3, "full", &stored).await;
+}
+
+/// Takes all inodes with files in `directory`. The free bytes do not show that, so that the server learns of it from a
+/// failed write.
+fn exhaust_inodes(disk: &TmpfsDisk, directory: &Path) {
+    let remounted = Command::new("mount").args(["-o", "remount,nr_inodes=512"]).arg(&disk.0).status();
+    assert!(remounted.expect("mount runs").success());
+    let created = (0..512).take_while(|number| File::create(directory.join(number.to_string())).is_ok());
+    assert!(created.count() < 512);
 }
 
 /// Takes all currently free space in one step. Space that the disk later frees from its ballast stays available to it.

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::disk::LocalDisk;
 use super::stage::{StartStage, StartStageObserver};
-use super::state::NodeContext;
+use super::state::{NodeContext, NodeState};
 use super::{
     control, form, formation, gauges, heartbeat, level, reachability, replace, report, rollback, root_leader, space,
     status, supervise,
@@ -37,7 +37,11 @@ pub struct BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// Starts the tasks. Returns when the node has registered with the cluster, or after [`REGISTRATION_TIMEOUT`].
+    pub fn start_space_monitor(&self, state: &Arc<NodeState>) {
+        self.spawn(tasks::SPACE_MONITOR.run(state.clone(), space::run_space_monitor));
+    }
+
+    /// Starts the other tasks. Returns when the node has registered with the cluster, or after [`REGISTRATION_TIMEOUT`].
     pub async fn start_and_await_registration(
         &self,
         context: &Arc<NodeContext>,
@@ -67,7 +71,6 @@ impl BackgroundTasks {
         self.spawn(tasks::LEVEL.run(context.clone(), level::run_level_polling));
         self.spawn(tasks::REPORTS.run(state.clone(), report::run_report_caching));
         self.spawn(tasks::FORMATION.run(context.clone(), formation::run_conflict_checks));
-        self.spawn(tasks::SPACE_MONITOR.run(state.clone(), space::run_space_monitor));
         self.spawn(tasks::REPLICA_PLACEMENT.run(context.clone(), control::run_replica_placement));
         let registration =
             self.spawn(tasks::REGISTRATION.run(context.clone(), move |context| {

@@ -240,13 +240,20 @@ impl Node {
         let expected = disks.len();
         let disks = announce_disks_and_close_stale(&context.state, disks).await;
         level::adopt_level_from_peers(&context.state, &disks).await;
+        // Forming a cluster writes little, and must succeed even if less than the reserve is free.
+        if !forming {
+            self.background.start_space_monitor(&context.state);
+        }
         let started = start_all_replicas(&context.state, disks, forming).await;
         for disk in &started {
             context.state.add_disk(disk.clone());
         }
-        if forming && let Err(error) = self.form_cluster(&started, expected).await {
-            self.shutdown().await;
-            return Err(error);
+        if forming {
+            if let Err(error) = self.form_cluster(&started, expected).await {
+                self.shutdown().await;
+                return Err(error);
+            }
+            self.background.start_space_monitor(&context.state);
         }
         self.background
             .start_and_await_registration(&context, &started, self.root_credentials.clone(), forming, observer)

@@ -6,6 +6,7 @@ mod health;
 mod metadata;
 mod pieces;
 mod space;
+mod starting;
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -41,6 +42,7 @@ pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCacheBudget;
 pub use self::health::ClassifiedFailure;
 use self::metadata::MetadataScanner;
+pub use self::starting::StartingDisks;
 use super::identity_file::IdentityFileHandle;
 use super::metadata_dir::{
     LOST_META_DIR, META_DIR, MetadataDir, MetadataVolume, classify_database_error, to_disk_failure,

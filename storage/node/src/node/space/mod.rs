@@ -56,12 +56,16 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
         let mut any_starved = false;
         let mut is_far_from_full = true;
         let shortages = state.replicas.space_shortages();
-        for disk in state.open_local_disks() {
-            disk.store.set_reserve(disk.reserved_free_bytes());
-            let space_level = SpaceLevel::classify(disk.writable_bytes(), disk.reserved_free_bytes());
+        let open = state.open_local_disks();
+        for disk in state.starting_disks.prune_and_list(&open) {
+            levels.insert(disk.id(), pace_writes_and_get_level(&disk));
+            tasks.entry(disk.id()).or_default().measure_if_due(&disk, disk.free_for_metadata());
+            is_far_from_full = false;
+        }
+        for disk in open {
+            let space_level = pace_writes_and_get_level(&disk);
             let free = disk.free_for_metadata();
             let reserve = disk.metadata_reserve_bytes();
-            disk.db.pace_catch_up_by_free_space(free);
             levels.insert(disk.id(), space_level);
             is_far_from_full &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE_BYTES;
             any_starved |= space_level == SpaceLevel::Starved;
@@ -70,19 +74,30 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
                 SpaceLevel::Ample if lacks_space_for_snapshot => SpaceLevel::Short,
                 level => level,
             };
-            tasks.entry(disk.id()).or_default().measure_and_reclaim_if_due(&disk, metadata_level, free);
+            let disk_tasks = tasks.entry(disk.id()).or_default();
+            disk_tasks.measure_if_due(&disk, free);
+            disk_tasks.reclaim_if_due(&disk, metadata_level);
         }
         state.replicas.set_space_levels(levels);
         if any_starved {
             state.replicas.move_leaders_off_starved_disks().await;
         }
-        tokio::time::sleep(timer::until_next_tick(if is_far_from_full {
-            SLOW_POLL_INTERVAL
-        } else {
-            FAST_POLL_INTERVAL
-        }))
-        .await;
+        let interval = if is_far_from_full { SLOW_POLL_INTERVAL } else { FAST_POLL_INTERVAL };
+        let _ = tokio::time::timeout(timer::until_next_tick(interval), state.starting_disks.wait_for_addition()).await;
     }
+}
+
+/// Limits the writes of a disk's replicas by its free space from now on. Call this before they start.
+pub fn monitor_starting_disk(state: &NodeState, disk: &Arc<LocalDisk>) {
+    state.starting_disks.add(disk);
+    state.replicas.set_space_level(disk.id(), pace_writes_and_get_level(disk));
+}
+
+/// Passes the disk's current reserve to its chunk store, and its free space to the replicas that catch up.
+fn pace_writes_and_get_level(disk: &LocalDisk) -> SpaceLevel {
+    disk.store.set_reserve(disk.reserved_free_bytes());
+    disk.db.pace_catch_up_by_free_space(disk.free_for_metadata());
+    SpaceLevel::classify(disk.writable_bytes(), disk.reserved_free_bytes())
 }
 
 /// The background tasks that measure and reclaim one disk's metadata space.
@@ -107,7 +122,7 @@ struct LastReclaimPass {
 }
 
 impl DiskSpaceTasks {
-    fn measure_and_reclaim_if_due(&mut self, disk: &LocalDisk, space_level: SpaceLevel, free: u64) {
+    fn measure_if_due(&mut self, disk: &LocalDisk, free: u64) {
         let volume = disk.metadata_volume.clone();
         let may_be_exhausted = disk.db.may_be_exhausted(free);
         if (may_be_exhausted || volume.is_some()) && self.measure_task.as_ref().is_none_or(BlockingTask::is_finished) {
@@ -121,6 +136,9 @@ impl DiskSpaceTasks {
                 }
             }));
         }
+    }
+
+    fn reclaim_if_due(&mut self, disk: &LocalDisk, space_level: SpaceLevel) {
         if let Some(work) = &mut self.reclaim_task {
             let Some(result) = work.now_or_never() else { return };
             self.reclaim_task = None;

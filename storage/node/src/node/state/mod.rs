@@ -30,7 +30,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 use self::maps::{MapExchange, pass_voters_to_replicas};
-use super::disk::{AbsentDisk, DiskResources, LocalDisk};
+use super::disk::{AbsentDisk, DiskResources, LocalDisk, StartingDisks};
 use super::formation::FormationTracker;
 use super::level::{self, NodeLevels};
 use super::options::NodeOptions;
@@ -69,6 +69,7 @@ pub struct NodeState {
     map_exchange: MapExchange,
     /// The disks that are open.
     open_disks: RwLock<HashMap<DiskId, Arc<LocalDisk>>>,
+    pub starting_disks: StartingDisks,
     /// The disks that are down because they ran out of space, and still serve chunks.
     pub read_only_disks: RwLock<HashMap<DiskId, Arc<LocalDisk>>>,
     /// The remote disks that are up.
@@ -138,6 +139,7 @@ impl NodeState {
             map_exchange: MapExchange::new(map.clone()),
             map: RwLock::new(map),
             open_disks: RwLock::default(),
+            starting_disks: StartingDisks::default(),
             read_only_disks: RwLock::default(),
             remote_disks_up: RwLock::default(),
             absent_disks: Mutex::default(),

@@ -339,6 +339,9 @@ async fn try_reopen_disk(
 /// # Errors
 /// Returns the reason if the disk cannot be used.
 pub async fn start_replicas(state: &NodeState, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), ClassifiedFailure> {
+    if !forming {
+        space::monitor_starting_disk(state, disk);
+    }
     let Err(start_error) = start_each_replica(state, disk, forming).await else { return Ok(()) };
     let disk_error = disk.db.watch_failure().borrow().as_deref().map(|why| (disk.db.failure_kind(), why.to_owned()));
     let (database_error, why) = disk_error.unwrap_or(start_error);
