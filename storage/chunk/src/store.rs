@@ -396,6 +396,17 @@ impl ChunkStore {
         }
     }
 
+    /// Returns one of RocksDB's integer properties of the index, or 0 if it is unavailable.
+    pub fn index_property(&self, name: &str) -> u64 {
+        self.shared.index.int_property(name)
+    }
+
+    /// Marks the store as failed, and makes the writes that wait in its index return an error. Reads keep working.
+    pub fn fail_and_cancel_index_writes(&self, reason: &str) {
+        self.shared.fail_disk_for_index_error("the chunk index takes no writes", DatabaseErrorKind::Other, &reason);
+        self.shared.index.cancel_background_work();
+    }
+
     /// Waits until the disk has failed.
     pub async fn wait_for_failure(&self) {
         self.shared.failed.cancelled().await;

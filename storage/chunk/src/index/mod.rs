@@ -169,6 +169,15 @@ impl ChunkIndex {
         self.corruption.get()
     }
 
+    pub(crate) fn int_property(&self, name: &str) -> u64 {
+        self.db.property_int_value(name).ok().flatten().unwrap_or(0)
+    }
+
+    /// Stops flushes and compactions for good. A write that waits for one then fails.
+    pub(crate) fn cancel_background_work(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+
     fn record_if_corruption(&self, error: &rocksdb::Error) {
         let kind = DatabaseErrorKind::from_status(error);
         if kind.is_damage() || kind == DatabaseErrorKind::UnopenedFile {

@@ -40,6 +40,7 @@ impl LocalDisk {
         self.check_identity()?;
         self.check_metadata_volume(MetadataVolume::check_identity)?;
         self.store.fail_if_index_corrupt();
+        self.fail_if_writes_are_blocked();
         let metadata =
             self.db.watch_failure().borrow().as_deref().map(|reason| format!("the metadata has failed: {reason}"));
         let store = self.store_failure().map(|failure| ClassifiedFailure {

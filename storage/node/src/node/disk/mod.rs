@@ -1,6 +1,7 @@
 //! One open disk of this node: its directory, its chunk store and its metadata database.
 
 mod absent;
+mod blocked_writes;
 mod cache;
 mod health;
 mod metadata;
@@ -39,6 +40,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
+use self::blocked_writes::BlockedWriteDetector;
 use self::cache::DatabaseCacheBudget;
 pub use self::health::ClassifiedFailure;
 use self::metadata::MetadataScanner;
@@ -158,6 +160,7 @@ pub struct LocalDisk {
     pub range_progress: Arc<RangeProgress>,
     metadata_scanner: Arc<MetadataScanner>,
     probe: DiskProbe,
+    blocked_writes: BlockedWriteDetector,
     /// The device number of the disk's file system.
     device_id: u64,
     /// The contents of `cairn.json` at the last successful identity check, so that unchanged bytes are not parsed
@@ -260,6 +263,7 @@ impl LocalDisk {
             range_progress: Arc::default(),
             identity_file: Arc::new(IdentityFileHandle::new(&directory)),
             probe: DiskProbe::new(&directory.path),
+            blocked_writes: BlockedWriteDetector::default(),
             device_id,
             checked_identity: Mutex::default(),
             is_checking_volume: AtomicBool::new(false),
