@@ -5,6 +5,7 @@ mod advertise;
 mod background;
 mod control;
 mod disk;
+mod disk_start;
 mod form;
 mod formation;
 mod gauges;
@@ -238,13 +239,13 @@ impl Node {
     ) -> Result<Self, StartError> {
         let context = self.context.clone();
         let expected = disks.len();
-        let disks = announce_disks_and_close_stale(&context.state, disks).await;
+        let disks = disk_start::announce_disks_and_close_stale(&context.state, disks).await;
         level::adopt_level_from_peers(&context.state, &disks).await;
         // Forming a cluster writes little, and must succeed even if less than the reserve is free.
         if !forming {
             self.background.start_space_monitor(&context.state);
         }
-        let started = start_all_replicas(&context.state, disks, forming).await;
+        let started = disk_start::start_all_replicas(&context.state, disks, forming).await;
         for disk in &started {
             context.state.add_disk(disk.clone());
         }
@@ -503,43 +504,6 @@ fn build_context(
     let state = Arc::new(NodeState::new(identity, parts));
     let client = Client::new(Arc::new(groups::OwnMetaService(state.clone())), state.clone());
     Ok(Arc::new(NodeContext { state, client }))
-}
-
-/// Closes and excludes stale disks: those of which another node or local disk has seen a newer state.
-async fn announce_disks_and_close_stale(state: &NodeState, disks: Vec<Arc<LocalDisk>>) -> Vec<Arc<LocalDisk>> {
-    for disk in &disks {
-        // Ignore the result: `disable_and_fail_if_stale` checks the disk again after the heartbeats.
-        let _ = state.register_disk_and_reject_stale(disk);
-    }
-    heartbeat::send_initial_heartbeats(state).await;
-    let mut current = Vec::with_capacity(disks.len());
-    for disk in disks {
-        match state.disable_and_fail_if_stale(&disk) {
-            Ok(()) => current.push(disk),
-            Err(why) => {
-                state.mark_disk_absent(disk.path().to_owned(), why);
-                disk.close().await;
-            }
-        }
-    }
-    current
-}
-
-/// Starts the replicas of all disks concurrently. Excludes a disk whose replicas fail to start.
-async fn start_all_replicas(state: &NodeState, disks: Vec<Arc<LocalDisk>>, forming: bool) -> Vec<Arc<LocalDisk>> {
-    let started = join_all(disks.into_iter().map(|disk| async move {
-        match supervise::start_replicas(state, &disk, forming).await {
-            Ok(()) => Some(disk),
-            Err(disk::ClassifiedFailure { failure: why, .. }) => {
-                tracing::error!(disk = %disk.id(), %why, "a disk cannot be used");
-                state.mark_disk_absent(disk.path().to_owned(), why);
-                state.replicas.stop_disk_replicas_and_close(disk.id()).await;
-                disk.close().await;
-                None
-            }
-        }
-    }));
-    started.await.into_iter().flatten().collect()
 }
 
 /// Records in every disk's identity file that the cluster has been formed.

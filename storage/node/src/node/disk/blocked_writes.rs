@@ -9,29 +9,31 @@ use parking_lot::Mutex;
 use super::LocalDisk;
 
 /// The failure's reason. Its wording makes it count as a full disk.
-const FAILURE_REASON: &str = "a flush found no space left on the device, and writes were waiting for it";
+const FAILURE_REASON: &str = "writes waited for a flush or compaction that found no space left on the device";
 /// How many checks in a row must agree. After any other error, the writer reports the true cause before the second.
 const CHECKS_TO_CONFIRM: u32 = 2;
 
 /// What the health checks have seen of one database.
 #[derive(Default)]
 struct DatabaseWatch {
-    /// The number of background errors when writes were last seen running.
-    errors_before_stop: u64,
+    /// The number of background errors at the last two checks that saw writes running, oldest first. Only those of the
+    /// older check count as past, because a write may begin to wait just after the error.
+    errors_while_running: [u64; 2],
     blocked_checks: u32,
 }
 
 impl DatabaseWatch {
-    /// Returns whether writes have stayed stopped since a background error. `property` reads one of RocksDB's integer
-    /// properties.
-    fn check_is_blocked(&mut self, property: impl Fn(&str) -> u64) -> bool {
+    /// Returns how many checks in a row, including this one, saw writes stopped after a background error. `property`
+    /// reads one of RocksDB's integer properties.
+    fn check_and_count_blocked(&mut self, property: impl Fn(&str) -> u64) -> u32 {
         let errors = property("rocksdb.background-errors");
+        let [older_errors, newer_errors] = self.errors_while_running;
         if property("rocksdb.is-write-stopped") == 0 {
-            *self = Self { errors_before_stop: errors, blocked_checks: 0 };
-        } else if errors > self.errors_before_stop {
+            *self = Self { errors_while_running: [newer_errors, errors], blocked_checks: 0 };
+        } else if errors > older_errors {
             self.blocked_checks = self.blocked_checks.saturating_add(1);
         }
-        self.blocked_checks >= CHECKS_TO_CONFIRM
+        self.blocked_checks
     }
 }
 
@@ -45,13 +47,23 @@ pub(super) struct BlockedWriteDetector {
 impl LocalDisk {
     /// Marks a database whose writes are blocked as failed, and releases its writers with an error. Blocks the thread.
     pub(super) fn fail_if_writes_are_blocked(&self) {
+        self.fail_databases_blocked_for(CHECKS_TO_CONFIRM);
+    }
+
+    /// Releases blocked writers at once, which would otherwise keep a failed disk from closing. Blocks the thread.
+    pub fn release_blocked_writers(&self) {
+        self.fail_databases_blocked_for(1);
+    }
+
+    fn fail_databases_blocked_for(&self, checks: u32) {
         let database = self.db.database();
         let property = |name: &str| database.property_int_value(name).ok().flatten().unwrap_or(0);
-        if self.blocked_writes.metadata.lock().check_is_blocked(property) {
+        if self.blocked_writes.metadata.lock().check_and_count_blocked(property) >= checks {
             self.db.mark_failed(FAILURE_REASON);
             database.cancel_all_background_work(false);
         }
-        if self.blocked_writes.chunk_index.lock().check_is_blocked(|name| self.store.index_property(name)) {
+        let index_property = |name: &str| self.store.index_property(name);
+        if self.blocked_writes.chunk_index.lock().check_and_count_blocked(index_property) >= checks {
             self.store.fail_and_cancel_index_writes(FAILURE_REASON);
         }
     }
@@ -70,19 +82,20 @@ mod tests {
     use super::*;
     use crate::node::tests::{GROUP, create_test_bucket, start_node, wait_until};
 
-    /// Returns the verdict after each check, which is given as its error count and whether writes are stopped.
-    fn verdicts<const N: usize>(checks: [(u64, bool); N]) -> [bool; N] {
+    /// Returns the count after each check, which is given as its error count and whether writes are stopped.
+    fn blocked_counts<const N: usize>(checks: [(u64, bool); N]) -> [u32; N] {
         let mut watch = DatabaseWatch::default();
         checks.map(|(errors, is_stopped)| {
-            watch.check_is_blocked(|name| if name.ends_with("errors") { errors } else { is_stopped.into() })
+            watch.check_and_count_blocked(|name| if name.ends_with("errors") { errors } else { is_stopped.into() })
         })
     }
 
     #[test]
     fn only_a_stop_that_outlasts_a_new_error_counts() {
-        assert_eq!(verdicts([(0, true), (1, true), (1, true)]), [false, false, true]);
-        assert_eq!(verdicts([(1, false), (1, true), (1, true), (1, true)]), [false; 4], "an earlier error");
-        assert_eq!(verdicts([(1, true), (1, false), (2, true)]), [false; 3], "two short stops");
+        assert_eq!(blocked_counts([(0, true), (1, true), (1, true)]), [0, 1, 2]);
+        assert_eq!(blocked_counts([(1, false), (1, true), (1, true)]), [0, 1, 2], "a stop just after the error");
+        assert_eq!(blocked_counts([(1, false), (1, false), (1, true), (1, true)]), [0; 4], "an earlier error");
+        assert_eq!(blocked_counts([(1, true), (1, false), (2, true)]), [1, 0, 1], "two short stops");
         assert_eq!(DiskFailure::from_system_error(FAILURE_REASON).kind, DiskFailureKind::Full);
     }
 
@@ -98,6 +111,7 @@ mod tests {
             // A table file that exists already is left alone.
             let _ = std::os::unix::fs::symlink("/dev/full", database.path().join(format!("{number:06}.sst")));
         }
+        #[expect(clippy::disallowed_methods, reason = "a blocked write must not keep the runtime from ending")]
         let writer = std::thread::spawn(move || {
             // The flush skips all these versions before it writes, which gives the next writes time to fill a memtable.
             let mut versions = WriteBatch::default();

@@ -196,6 +196,9 @@ async fn close_disk(state: &NodeState, disk: Arc<LocalDisk>, why: DiskFailure) {
     let id = disk.id();
     state.move_disk_to_absent(&disk, why);
     let replicas = state.replicas.clone();
+    let blocked = disk.clone();
+    // Not awaited, so that the replicas of a hung disk still stop.
+    drop(runtime::spawn_blocking(move || blocked.release_blocked_writers()));
     // A hung disk also hangs while closing. Its tasks are then abandoned.
     let closing = runtime::spawn(async move {
         replicas.stop_disk_replicas_and_close(id).await;
