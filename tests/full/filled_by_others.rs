@@ -47,13 +47,18 @@ impl SharedDiskServer {
         self.disk.0.join("other")
     }
 
-    /// Takes all free bytes, and those of the ballast. The server is paused meanwhile, or it might get to them first.
-    fn exhaust_free_space(&self) {
-        self.server.send_signal(Signal::STOP);
+    /// Takes all free bytes, and those of the ballast. A running server might get to them first.
+    fn remove_ballast_and_fill(&self) {
         for disk in self.server.disks() {
             fs::remove_file(disk.join("ballast")).expect("a ballast");
         }
         fill_free_space(&self.filler_directory().join("all"), 0);
+    }
+
+    /// Pauses the running server while its ballast and all free bytes are taken.
+    fn exhaust_free_space(&self) {
+        self.server.send_signal(Signal::STOP);
+        self.remove_ballast_and_fill();
         self.server.send_signal(Signal::CONT);
     }
 
@@ -191,9 +196,8 @@ async fn in_full_a_failed_disk_is_reopened_if_its_unflushed_writes_need_a_part_o
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_on_a_full_disk_names_the_cause_and_loses_nothing() {
     let Some(mut setup) = SharedDiskServer::start(1).await else { return };
-    setup.exhaust_free_space();
     setup.server.kill();
-    fill_free_space(&setup.filler_directory().join("rest"), 0);
+    setup.remove_ballast_and_fill();
     setup.server.spawn();
     setup.assert_waits_for_space().await;
     setup.remove_fillers();
