@@ -256,12 +256,12 @@ async fn a_full_disk_is_named_and_is_not_healthy() {
     };
     let disk = small.0.join("disk");
     let server = TestServer::start_on(directory, vec![disk.clone()], &["--reserve", "64MiB"]).await;
-    fill_free_space(&small.0.join("stranger"), 48 << 20);
+    fill_free_space(&small.0.join("filler"), 48 << 20);
     wait_for_status_text(
         &server.url(),
         &["is degraded", &format!("({} on ", path_str(&disk)), "is full", "by other files"],
     )
     .await;
-    fs::remove_file(small.0.join("stranger")).expect("it is removed");
+    fs::remove_file(small.0.join("filler")).expect("it is removed");
     wait_for_status_text(&server.url(), &["is healthy"]).await;
 }

@@ -365,7 +365,7 @@ impl FaultTestbed {
     async fn fill_all_disks(&mut self) {
         let s3 = self.cluster.s3();
         for disk in &self.disks {
-            fill_free_space(&disk.path.join("stranger"), FREE_BYTES_TO_FILL);
+            fill_free_space(&disk.path.join("filler"), FREE_BYTES_TO_FILL);
         }
         let stored = put_until_full(&s3).await;
         println!("  {stored} small objects until the disks were full");
@@ -380,7 +380,7 @@ impl FaultTestbed {
         })
         .await;
         for disk in &self.disks {
-            fs::remove_file(disk.path.join("stranger")).expect("the file is removed");
+            fs::remove_file(disk.path.join("filler")).expect("the file is removed");
         }
         eventually("space is available again", WAIT_TIMEOUT, async || {
             s3.try_put(FILL_BUCKET, "room", seeded_body(0, 1000)).await.is_ok_and(|status| status.is_success())

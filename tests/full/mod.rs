@@ -185,21 +185,21 @@ async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches
     // A write that precedes the server's next measurement may fail, which the next test covers. The server is paused
     // because its writes would make the allocation fail and start over, so that it would see the space return.
     server.send_signal(Signal::STOP);
-    fill_file_system(&small.0.join("stranger"));
+    fill_file_system(&small.0.join("filler"));
     server.send_signal(Signal::CONT);
     eventually("the server sees the full disk", Duration::from_secs(30), async || server.has_logged("disk is full"))
         .await;
     let stored = put_on_the_large_disks(&server.s3()).await;
     assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0, "the full disk is there");
     // After a kill, the full disk can be reopened using the space that its ballast reserved.
-    fill_file_system(&small.0.join("stranger2"));
+    fill_file_system(&small.0.join("filler2"));
     server.kill();
-    fill_file_system(&small.0.join("stranger3"));
+    fill_file_system(&small.0.join("filler3"));
     server.restart().await;
     let s3 = server.s3();
     assert_sample_readable(&s3, "full", &stored).await;
 
-    for name in ["stranger", "stranger2", "stranger3"] {
+    for name in ["filler", "filler2", "filler3"] {
         let _ = fs::remove_file(small.0.join(name));
     }
     wait_until_all_disks_caught_up(&server).await;
@@ -210,7 +210,7 @@ async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches
 async fn in_full_a_disk_that_is_reopened_with_little_space_is_not_filled_by_its_backlog() {
     let Some((server, small)) = start_with_one_small_disk().await else { return };
     let s3 = server.s3();
-    let filler = small.0.join("stranger");
+    let filler = small.0.join("filler");
     let empty_files = small.0.join("empty");
     File::create(&filler).expect("a file");
     fs::create_dir(&empty_files).expect("a directory");
