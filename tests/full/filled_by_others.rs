@@ -206,6 +206,20 @@ async fn a_start_on_a_full_disk_names_the_cause_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_start_leaves_the_space_of_the_ballast_for_deletes() {
+    // With this reserve, the ballast has about the size of the files that RocksDB preallocates by default.
+    for free_mib in [0, 12] {
+        let Some(mut setup) = SharedDiskServer::start_with(1, &["--reserve", "64MiB"]).await else { return };
+        setup.server.kill();
+        fill_free_space(&setup.filler_directory().join("filler"), free_mib << 20);
+        setup.server.restart().await;
+        setup.assert_readable().await;
+        setup.s3.delete("full", "small").await;
+        assert!(!setup.server.has_logged("refuses all writes"), "a start with {free_mib} MiB free filled the disk");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_start_keeps_the_ballast_while_the_disk_is_being_filled_and_uses_it_afterwards() {
     let Some(mut setup) = SharedDiskServer::start(1).await else { return };
     setup.server.kill();

@@ -209,6 +209,12 @@ pub fn delete_ballast_if_space_short(directory: &Path, reserve: u64) -> io::Resu
     free_bytes(directory)
 }
 
+/// Whether the database in `directory` should be opened with [`FRUGAL_ROCKSDB_OPTIONS`]: less than half of the reserve is
+/// free, apart from the space that a deleted ballast takes back after the opening. Blocks the thread.
+pub fn needs_frugal_opening(directory: &Path, reserve: u64) -> bool {
+    free_bytes(directory).is_ok_and(|free| free < reserve / 2 + target_len(reserve))
+}
+
 fn target_len(reserve: u64) -> u64 {
     MAX_BALLAST_LEN.min(reserve / 2)
 }

@@ -147,7 +147,7 @@ impl ChunkIndex {
     /// Opens the index, or creates an empty one.
     pub fn open_or_create(path: &Path, options: &crate::ChunkStoreOptions) -> Result<Self, ChunkError> {
         let mut settings = database_options(options);
-        if ballast::free_bytes(path).is_ok_and(|free| free < options.reserve_bytes / 2) {
+        if ballast::needs_frugal_opening(path, options.reserve_bytes) {
             settings = settings.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS)?;
         }
         let db = DB::open(&settings, path)?;

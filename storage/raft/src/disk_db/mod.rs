@@ -173,7 +173,7 @@ impl DiskDb {
                 return Err(DiskDbOpenError::LostWrites { path: path.to_owned(), promised, found });
             }
         }
-        if ballast::free_bytes(path).is_ok_and(|free| free < reserve / 2) {
+        if ballast::needs_frugal_opening(path, reserve) {
             options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(db_error)?;
         }
         let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(db_error)?;
