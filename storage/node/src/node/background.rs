@@ -86,7 +86,7 @@ impl BackgroundTasks {
             biased;
             _ = registration => {}
             _ = tokio::time::timeout(REGISTRATION_TIMEOUT, report_stage) => {
-                tracing::warn!("the metadata groups have no leader yet; continuing startup without them");
+                tracing::warn!("this node is not registered in the cluster yet; continuing startup while it retries");
             }
         }
         status::export_absent_disks(state);

@@ -145,7 +145,7 @@ pub async fn register_node_until_success(context: Arc<NodeContext>, root_credent
     let mut recovery = runtime::spawn_blocking(move || RecoveryRecord::load(&directories)).await.ok().flatten();
     while let Err(error) = try_register_node(&context, root_credentials.as_ref(), &mut recovery).await {
         if !has_warned {
-            tracing::warn!(%error, "the metadata groups are not responding yet; retrying");
+            tracing::warn!(%error, "failed to register this node in the cluster; retrying");
             has_warned = true;
         }
         tokio::time::sleep(RETRY_DELAY).await;
