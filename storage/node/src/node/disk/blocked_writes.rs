@@ -16,8 +16,9 @@ const CHECKS_TO_CONFIRM: u32 = 2;
 /// What the health checks have seen of one database.
 #[derive(Default)]
 struct DatabaseWatch {
-    /// The number of background errors at the last two checks that saw writes running, oldest first. Only those of the
-    /// older check count as past, because a write may begin to wait just after the error.
+    /// RocksDB's count of background errors at each of the last two checks that saw writes running, oldest first. New
+    /// errors are counted from the older check, because the newer one may have run between an error and the write that
+    /// it blocks.
     errors_while_running: [u64; 2],
     blocked_checks: u32,
 }
