@@ -47,6 +47,12 @@ impl SharedDiskServer {
         self.disk.0.join("other")
     }
 
+    fn free_and_ballast_bytes(&self) -> u64 {
+        let space = rustix::fs::statvfs(&self.disk.0).expect("the file system");
+        let ballast = fs::metadata(self.server.disks()[0].join("ballast"));
+        space.f_bavail * space.f_frsize + ballast.map_or(0, |file| file.len())
+    }
+
     /// Takes all free bytes, and those of the ballast. A running server might get to them first.
     fn remove_ballast_and_fill(&self) {
         for disk in self.server.disks() {
@@ -207,15 +213,19 @@ async fn a_start_on_a_full_disk_names_the_cause_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_leaves_the_space_of_the_ballast_for_deletes() {
-    // With this reserve, the ballast has about the size of the files that RocksDB preallocates by default.
     for free_mib in [0, 12] {
+        // With this reserve, deleting the ballast frees half of the reserve.
         let Some(mut setup) = SharedDiskServer::start_with(1, &["--reserve", "64MiB"]).await else { return };
-        setup.server.kill();
+        // A killed server would leave preallocated files, whose space the next start can reuse.
+        assert!(setup.server.terminate().await.success());
         fill_free_space(&setup.filler_directory().join("filler"), free_mib << 20);
+        let bytes_before = setup.free_and_ballast_bytes();
         setup.server.restart().await;
         setup.assert_readable().await;
         setup.s3.delete("full", "small").await;
-        assert!(!setup.server.has_logged("refuses all writes"), "a start with {free_mib} MiB free filled the disk");
+        setup.server.kill();
+        let used_bytes = bytes_before.saturating_sub(setup.free_and_ballast_bytes());
+        assert!(used_bytes < 2 << 20, "a start with {free_mib} MiB free used {used_bytes} bytes");
     }
 }
 
