@@ -100,7 +100,7 @@ async fn in_full_a_server_without_leaders_exits_on_a_signal() {
     server.kill();
     fs::remove_dir_all(&server.disks()[1]).expect("the disk is lost");
     // Signal it once while it waits for leaders, and once after it has stopped waiting.
-    for log_line in ["a disk is missing", "the metadata groups have no leader"] {
+    for log_line in ["a disk is missing", "continuing startup"] {
         let mut process = LoggedProcess::start(server.command(), server.path());
         process.wait_for_log(log_line).await;
         process.send_signal(Signal::TERM);
