@@ -119,7 +119,11 @@ def test_the_oldest_idle_connection_yields_its_slot(site: Site) -> None:
     site.start("--connections", "4")
     busy = site.begin_upload(1)
     with socket.create_connection(("127.0.0.1", site.server.ports["listen"]), timeout=20) as silent:
-        older, newer = site.idle(), site.idle()
+        # Each connection's own timer makes it evictable, so those of nearly the same age have no fixed order.
+        time.sleep(0.25)
+        older = site.idle()
+        time.sleep(0.25)
+        newer = site.idle()
         for evicted in (silent, older):
             eventually(site.admits_another, 20)
             assert evicted.recv(1) == b""
