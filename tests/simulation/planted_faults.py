@@ -107,6 +107,14 @@ FAULTS = [
         "space:",
         ("--script snapshot-does-not-fit",),
     ),
+    Fault(
+        "growth-on-full-voter",
+        "storage/raft/src/group/space/mod.rs",
+        "self.depends_on_starved_voter(&membership)",
+        "(!PLANTED && OLD)",
+        "space:",
+        ("--script full-voter-is-needed",),
+    ),
 ]
 
 

@@ -109,6 +109,11 @@ mod early {
     }
 
     #[test]
+    fn in_full_deletes_go_on_when_a_disk_fills_up_while_another_voter_is_down() {
+        simulate("1 --script full-voter-is-needed");
+    }
+
+    #[test]
     fn in_full_ten_seeds_pass_under_constant_early_collection() {
         simulate("1 --seeds 10 --early");
     }

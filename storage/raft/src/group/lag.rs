@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::report::LaggingVoter;
 use cairn_storage_base::types::{GroupId, ReplicaId};
+use parking_lot::Mutex;
 
 use super::replica::Replica;
 use super::replicas::LocalReplicas;
@@ -15,7 +16,7 @@ use super::service::local_leader;
 const LAG_THRESHOLD: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub(crate) struct LagTracker(HashMap<(GroupId, ReplicaId), VoterLag>);
+pub(crate) struct LagTracker(Mutex<HashMap<ReplicaId, VoterLag>>);
 
 #[derive(Clone, Copy)]
 struct VoterLag {
@@ -27,25 +28,25 @@ struct VoterLag {
 }
 
 impl LagTracker {
-    /// Samples the followers of those `replicas` that lead their groups.
-    pub(crate) fn sample<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
+    pub(super) fn is_lagging(&self, voter: ReplicaId) -> bool {
+        self.0.lock().get(&voter).is_some_and(|lag| lag.late_since.is_some())
+    }
+}
+
+impl Replica {
+    /// Samples the followers, if this replica leads. Otherwise it forgets them.
+    pub(super) fn sample_voter_lags(&self) {
         let now = Instant::now();
-        let mut sampled = HashMap::new();
-        for replica in replicas {
-            replica.with_metrics(|metrics| {
-                let committed = metrics.local_committed.as_ref().map_or(0, |id| id.index());
-                for (voter, matched) in metrics.replication.iter().flatten() {
-                    if metrics.membership_config.voter_ids().any(|id| id == *voter) {
-                        let key = (replica.group, *voter);
-                        let matched = matched.as_ref().map_or(0, |id| id.index());
-                        sampled.extend(
-                            next_voter_lag(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)),
-                        );
-                    }
-                }
-            });
-        }
-        self.0 = sampled;
+        let previous = self.lags.0.lock().clone();
+        let sampled = self.with_metrics(|metrics| {
+            let committed = metrics.local_committed.as_ref().map_or(0, |id| id.index());
+            let sample = |voter| {
+                let matched = metrics.replication.as_ref()?.get(&voter)?.as_ref().map_or(0, |id| id.index());
+                Some((voter, next_voter_lag(previous.get(&voter).copied(), matched, committed, now)?))
+            };
+            metrics.membership_config.voter_ids().filter_map(sample).collect()
+        });
+        *self.lags.0.lock() = sampled;
     }
 }
 
@@ -58,16 +59,13 @@ impl LocalReplicas {
 
     /// Returns the voters that lag in the groups which this process leads.
     pub fn lagging_voters(&self) -> Vec<LaggingVoter> {
-        let lags = self.registry.lags.lock();
-        let late = lags.0.iter().filter_map(|(&(group, replica), lag)| {
-            Some(LaggingVoter {
-                group,
-                replica,
-                entries: lag.missing_entries,
-                seconds: lag.late_since?.elapsed().as_secs(),
-            })
-        });
-        let mut late: Vec<_> = late.collect();
+        let mut late = Vec::new();
+        for leader in self.registry.all_replicas() {
+            late.extend(leader.lags.0.lock().iter().filter_map(|(&replica, lag)| {
+                let seconds = lag.late_since?.elapsed().as_secs();
+                Some(LaggingVoter { group: leader.group, replica, entries: lag.missing_entries, seconds })
+            }));
+        }
         late.sort_unstable_by_key(|voter| (voter.group, voter.replica));
         late
     }

@@ -19,10 +19,11 @@ use tokio::sync::watch;
 
 use super::export::BackupExports;
 use super::heartbeat::HeartbeatState;
+use super::lag::LagTracker;
 use super::load::LoadMeter;
 use super::read::ReadIndexRounds;
 use super::snapshot::receive::SnapshotReceiver;
-use super::space::{DiskSpaceLevels, PeerRecoveryFloors, ShortageTracker, StateSizeCache};
+use super::space::{CommitWatch, DiskSpaceLevels, PeerRecoveryFloors, ShortageTracker, StateSizeCache};
 use crate::apply_gate::ApplyGate;
 use crate::consensus::{LogId, RaftTypes, StoredMembership};
 use crate::disk_db::DiskDb;
@@ -55,6 +56,8 @@ pub(crate) struct Replica {
     pub(crate) unrepeatable_index: Arc<AtomicU64>,
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(super) shortage: ShortageTracker,
+    pub(super) commit_watch: CommitWatch,
+    pub(super) lags: LagTracker,
     pub(super) state_size: StateSizeCache,
     pub(super) load: LoadMeter,
     /// Held while this leader checks whether its starved members should resign.

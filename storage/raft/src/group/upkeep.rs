@@ -41,8 +41,12 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
                 registry.record_stopped(stopped);
                 registry.stop_replicas(|candidate| std::ptr::eq(candidate, &*replica)).await;
             } else {
+                let space_level = registry.space_levels.level_of(replica.db.disk());
+                if space_level != SpaceLevel::Starved {
+                    replica.commit_watch.reset();
+                }
                 // Keep logs shorter on a disk that is short of space.
-                let is_short = registry.space_levels.level_of(replica.db.disk()) != SpaceLevel::Ample;
+                let is_short = space_level != SpaceLevel::Ample;
                 let log_bytes = log_bytes.get(&replica.db.disk()).copied().unwrap_or(0);
                 let is_tight = is_short || !replica.db.has_space_to_compact_logs(log_bytes);
                 purge_if_too_long(&replica, if is_tight { &tight_settings } else { &registry.settings }, is_short)
@@ -51,6 +55,7 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
                 replica.snapshot_receiver.remove_abandoned();
                 replica.log.age_cache();
                 replica.sample_request_rates(interval);
+                replica.sample_voter_lags();
                 log_leader_change(&replica, &mut leaders);
             }
         }
@@ -61,7 +66,6 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
             .read()
             .iter()
             .for_each(|replica| replica.snapshot_receiver.remove_abandoned());
-        registry.lags.lock().sample(registry.all_replicas().iter().map(|replica| &**replica));
         registry.stalls.lock().sample(&registry.all_replicas(), interval);
         if round.is_multiple_of(ROUNDS_PER_WATERMARK) {
             spawn_watermark_saves(&registry);

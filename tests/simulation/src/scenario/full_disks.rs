@@ -277,3 +277,30 @@ pub async fn full_voter_survives_alone(cluster: &'static SimCluster) {
     filler.delete_objects(&filler.inline_keys).await;
     filler.restore_capacity();
 }
+
+/// A voter's disk fills up while another voter is down. Uploads must be refused, and must not hold up the deletes.
+pub async fn full_voter_is_needed(cluster: &'static SimCluster) {
+    let _load_guard = LOAD_LOCK.write().await;
+    let mut filler = DiskFiller::shrink_disks(cluster, |_| 24).await;
+    filler.add_metadata(1).await;
+    let mut nodes = nodes_by_role(cluster, 1).await;
+    let down = nodes.remove(nodes.iter().rposition(|node| !node.has_gateway).expect("a node without a gateway"));
+    let full = nodes.pop().expect("a second node");
+    pieces::record_disturbance(down.host, RESUME_TIMEOUT);
+    cluster.shut_down(down.host).await;
+    sleep(10 * SECOND).await;
+    full.disks.iter().for_each(|disk| disk.faults.lock().free_bytes = Some(RESERVE_BYTES / 4));
+    sleep(5 * SECOND).await;
+    filler.add_metadata(1).await;
+    let key = objects::new_key();
+    let put = ClientRequest { body: Bytes::from(vec![7; INLINE_LEN]), ..ClientRequest::new("PUT", &key) };
+    let response = cluster.send(filler.gateway(), put).await;
+    if response.xml_elements("Code") != ["StorageFull"] {
+        fail!("space: an upload that needs a full voter has returned {response}");
+    }
+    filler.delete_objects(&filler.inline_keys).await;
+    cluster.restart(down.host);
+    full.disks.iter().for_each(|disk| disk.faults.lock().free_bytes = None);
+    filler.check_voters_catch_up().await;
+    filler.restore_capacity();
+}

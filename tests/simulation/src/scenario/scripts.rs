@@ -41,12 +41,16 @@ pub enum FaultScript {
     SnapshotDoesNotFit,
     VoterIsFull,
     FullVoterSurvivesAlone,
+    FullVoterIsNeeded,
 }
 
 impl FaultScript {
     /// Whether the cluster has only three nodes, so that no voter can move to another disk.
     pub fn fills_disks(self) -> bool {
-        matches!(self, Self::SnapshotDoesNotFit | Self::VoterIsFull | Self::FullVoterSurvivesAlone)
+        matches!(
+            self,
+            Self::SnapshotDoesNotFit | Self::VoterIsFull | Self::FullVoterSurvivesAlone | Self::FullVoterIsNeeded
+        )
     }
 
     pub fn collects_early(self) -> bool {
@@ -77,6 +81,7 @@ pub async fn run(cluster: &'static SimCluster, script: FaultScript) {
         FaultScript::SnapshotDoesNotFit => full_disks::snapshot_does_not_fit(cluster).boxed().await,
         FaultScript::VoterIsFull => full_disks::voter_is_full(cluster).boxed().await,
         FaultScript::FullVoterSurvivesAlone => full_disks::full_voter_survives_alone(cluster).boxed().await,
+        FaultScript::FullVoterIsNeeded => full_disks::full_voter_is_needed(cluster).boxed().await,
     }
 }
 

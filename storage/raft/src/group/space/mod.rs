@@ -9,6 +9,9 @@
 //! must not depend on them: `floor` lets garbage collection go on, and `offer` replaces a voter whose own state is in
 //! the way.
 //!
+//! If another voter is down or lags, a starved one may be needed after all; see `quorum`. It then takes the entries that
+//! the leader has accepted, and the leader rejects further growth, so that deletes still commit.
+//!
 //! Another program may still fill a disk entirely. Below [`min_free_for_writes`] the disk is *exhausted*: its replicas reject
 //! all commands, so that the database does not fail and they keep serving reads. A delete then releases a part of the
 //! ballast, and is retried. If a write fails first, `read_only` takes over.
@@ -16,6 +19,7 @@
 mod blob_files;
 mod floor;
 mod offer;
+mod quorum;
 mod read_only;
 mod reclaim;
 mod shortage;
@@ -33,6 +37,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::RwLock;
 
 pub(super) use self::floor::PeerRecoveryFloors;
+pub(super) use self::quorum::CommitWatch;
 pub use self::reclaim::{ReclaimProgress, ReclaimUrgency};
 pub(super) use self::shortage::ShortageTracker;
 pub(super) use self::state_size::StateSizeCache;
@@ -119,6 +124,14 @@ fn grows_state(entry: &Entry) -> bool {
     }
 }
 
+/// Returns the size of an entry that grows the state, and 0 for any other.
+fn growth_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        Payload::Normal(proposal) if grows_state(entry) => proposal.encoded().len(),
+        _ => 0,
+    }
+}
+
 /// Returns the error with which a replica rejects data for lack of space.
 fn no_space_error() -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, "the disk has too little free space")
@@ -138,10 +151,8 @@ impl DiskSpaceLevels {
     }
 
     fn majority_has_space(&self, membership: &StoredMembership) -> bool {
-        membership.get_joint_config().iter().all(|voters| {
-            let has_space =
-                |voter| membership.get_node(voter).is_none_or(|disk| self.level_of(*disk) == SpaceLevel::Ample);
-            2 * voters.iter().filter(|voter| has_space(*voter)).count() > voters.len()
+        quorum::is_majority(membership, |voter| {
+            membership.get_node(voter).is_none_or(|disk| self.level_of(*disk) == SpaceLevel::Ample)
         })
     }
 }
@@ -149,8 +160,11 @@ impl DiskSpaceLevels {
 impl Replica {
     /// Checks that the disks have enough space for this leader to accept the command.
     pub(crate) fn check_space_for_command(&self, command: &Command) -> Result<(), GroupRequestError> {
-        if command.consumes_space() && !self.space_levels.majority_has_space(&self.membership()) {
-            return Err(GroupRequestError::Full);
+        if command.consumes_space() {
+            let membership = self.membership();
+            if !self.space_levels.majority_has_space(&membership) || self.depends_on_starved_voter(&membership) {
+                return Err(GroupRequestError::Full);
+            }
         }
         let is_starved = self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved;
         if !(self.db.is_space_exhausted() || is_starved && command.consumes_space()) {
@@ -174,23 +188,25 @@ impl Replica {
     /// precede the leader's first entry.
     pub(crate) fn check_space_for_append(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
         let entries = &request.entries;
+        let majority_has_space = || self.space_levels.majority_has_space(&self.membership());
         let blocks_new_leader = || {
             self.log.last_log_id().is_none_or(|last| *last.committed_leader_id() < request.vote.leader_id)
-                && !self.space_levels.majority_has_space(&self.membership())
+                && !majority_has_space()
         };
         if self.db.is_space_exhausted()
             && entries.iter().any(|entry| matches!(entry.payload, Payload::Normal(_)))
             && !blocks_new_leader()
         {
             // The leader has accepted these entries, and its later deletes wait for them.
-            if !self.space_levels.majority_has_space(&self.membership()) {
+            if !majority_has_space() || self.record_wait_and_check_overdue(request) {
                 self.db.ballast_demand.request_space();
             }
             return Err(no_space_error());
         }
         if self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved
-            && self.space_levels.majority_has_space(&self.membership())
+            && majority_has_space()
             && entries.iter().any(grows_state)
+            && !self.admit_overdue_entries(request)
         {
             return Err(no_space_error());
         }
@@ -199,11 +215,8 @@ impl Replica {
 
     /// Checks that the entries which the group has committed without this replica do not arrive too fast for its disk.
     pub(crate) fn admit_catch_up_bytes(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
-        let backlog =
-            request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit && grows_state(entry));
-        let len =
-            |entry: &Entry| if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 };
-        let bytes = backlog.map(len).sum();
+        let backlog = request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit);
+        let bytes = backlog.map(growth_bytes).sum();
         if bytes == 0 || self.db.catch_up_pacer.try_admit(bytes) {
             return Ok(());
         }

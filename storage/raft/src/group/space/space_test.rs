@@ -130,6 +130,114 @@ async fn accepted_entries_and_deletes_commit_when_all_disks_are_starved() {
     process.replicas.shutdown().await;
 }
 
+/// Starts a group of three, and returns it with its two followers, which have caught up.
+async fn group_with_followers() -> (RaftTestProcess, [u64; 2]) {
+    let process = RaftTestProcess::with_group(&[1, 2, 3], test_settings()).await;
+    process.submit_operation(1).await;
+    let leader = process.leader().unwrap();
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    for follower in followers {
+        process.wait_until_caught_up(follower).await;
+    }
+    (process, followers)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starved_voter_commits_accepted_entries_and_deletes_while_a_voter_with_space_is_down() {
+    let (mut process, [starved, down]) = group_with_followers().await;
+    process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Starved)]));
+    process.remove_disk(down).await;
+    assert_eq!(process.replicas.command(GROUP, growing_command(2)).await.unwrap(), Ok(CommandOutcome::Done));
+
+    process.wait_until("the stopped voter to lag", |process| !process.replicas.lagging_voters().is_empty()).await;
+    assert!(matches!(process.replicas.command(GROUP, growing_command(3)).await, Err(ServiceError::Full)));
+    process.submit_operation(4).await;
+
+    // A disk that is merely short of space still carries the group.
+    process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Short)]));
+    assert_eq!(process.replicas.command(GROUP, growing_command(5)).await.unwrap(), Ok(CommandOutcome::Done));
+
+    process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Starved)]));
+    process.start_replica(down, ReplicaOrigin::Existing).await;
+    process.wait_until("the voter to catch up", |process| process.replicas.lagging_voters().is_empty()).await;
+    assert_eq!(process.replicas.command(GROUP, growing_command(6)).await.unwrap(), Ok(CommandOutcome::Done));
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starved_voter_takes_no_backlog_while_a_voter_with_space_restarts() {
+    let (mut process, [starved, restarting]) = group_with_followers().await;
+    process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Starved)]));
+    assert_eq!(process.replicas.command(GROUP, growing_command(2)).await.unwrap(), Ok(CommandOutcome::Done));
+    process.remove_disk(restarting).await;
+    let stalled = process.replicas.command(GROUP, envelope(3, 0));
+    assert!(tokio::time::timeout(Duration::from_secs(4), stalled).await.is_err());
+    process.start_replica(restarting, ReplicaOrigin::Existing).await;
+    process.submit_operation(3).await;
+    assert_eq!(process.operation_count_on(starved), 1);
+    process.replicas.shutdown().await;
+}
+
+/// Returns a group whose leader has stopped after the other voter with space stored `commands`, and its starved voter.
+async fn group_without_leader(commands: impl Iterator<Item = CommandEnvelope>) -> (RaftTestProcess, u64) {
+    let (mut process, [starved, successor]) = group_with_followers().await;
+    let leader = process.leader().unwrap();
+    process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Starved)]));
+    for command in commands {
+        assert_eq!(process.replicas.command(GROUP, command).await.unwrap(), Ok(CommandOutcome::Done));
+    }
+    process.wait_until_caught_up(successor).await;
+    process.remove_disk(leader).await;
+    (process, starved)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starved_voter_takes_a_few_entries_from_a_new_leader_that_needs_it() {
+    let (process, starved) = group_without_leader((2..5).map(growing_command)).await;
+    process.submit_operation(5).await;
+    process.wait_until_caught_up(starved).await;
+    assert_eq!(process.operation_count_on(starved), 5);
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starved_voter_takes_only_its_allowance_of_a_backlog_from_a_new_leader() {
+    let large_command = |number| {
+        let command = RootCommand::ReserveBucket {
+            name: "b".repeat(1 << 20),
+            owner: UserId([1; 16]),
+            region: String::new(),
+            group: GROUP,
+        };
+        CommandEnvelope { command: Command::Root(command), ..envelope(number, 0) }
+    };
+    let (process, starved) = group_without_leader((2..10).map(large_command)).await;
+    let replica = process.replicas.registry.find_replica(GROUP, ReplicaId(starved)).unwrap();
+    replica.commit_watch.charge(quorum::overdue_allowance(replica.db.reserve_bytes) - 1);
+    process.wait_until("a part of the backlog", |process| process.status(starved).log_bytes > 1 << 20).await;
+    let taken = process.status(starved).last_index;
+    // Long enough for the next append to be overdue.
+    tokio::time::sleep(Duration::from_millis(3500)).await;
+    assert_eq!(process.status(starved).last_index, taken);
+    assert!(taken < process.replicas.replica_statuses().iter().filter_map(|status| status.last_index).max());
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exhausted_voter_asks_for_its_ballast_while_a_voter_with_space_is_down() {
+    let (mut process, [exhausted, down]) = group_with_followers().await;
+    process.replicas.set_space_levels(space_levels(&[(exhausted, SpaceLevel::Starved)]));
+    process.remove_disk(down).await;
+    let db = process.dbs[&exhausted].clone();
+    db.writer().is_exhausted.store(true, Ordering::Relaxed);
+    let release_ballast = async {
+        process.wait_until("a request for space", |_| db.ballast_demand.is_requested.load(Ordering::Relaxed)).await;
+        db.writer().is_exhausted.store(false, Ordering::Relaxed);
+    };
+    tokio::join!(process.submit_operation(2), release_ballast);
+    process.replicas.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_starved_leader_hands_over_to_a_voter_with_space() {
     // The first command is refused only when its retries end.
