@@ -115,6 +115,14 @@ FAULTS = [
         "space:",
         ("--script full-voter-is-needed",),
     ),
+    Fault(
+        "full-voter-refuses-overdue-entries",
+        "storage/raft/src/group/space/mod.rs",
+        "!self.admit_overdue_entries(request)",
+        "(PLANTED || OLD)",
+        "space:",
+        ("--script full-voter-is-needed",),
+    ),
 ]
 
 

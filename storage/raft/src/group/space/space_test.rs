@@ -178,7 +178,7 @@ async fn a_starved_voter_takes_no_backlog_while_a_voter_with_space_restarts() {
     process.replicas.shutdown().await;
 }
 
-/// Returns a group whose leader has stopped after the other voter with space stored `commands`, and its starved voter.
+/// Returns a group whose leader has failed after the other voter with space stored `commands`, and its starved voter.
 async fn group_without_leader(commands: impl Iterator<Item = CommandEnvelope>) -> (RaftTestProcess, u64) {
     let (mut process, [starved, successor]) = group_with_followers().await;
     let leader = process.leader().unwrap();
@@ -187,12 +187,14 @@ async fn group_without_leader(commands: impl Iterator<Item = CommandEnvelope>) -
         assert_eq!(process.replicas.command(GROUP, command).await.unwrap(), Ok(CommandOutcome::Done));
     }
     process.wait_until_caught_up(successor).await;
+    // An orderly stop could commit the successor's first entry, and so reveal the commit index.
+    process.dbs[&leader].mark_failed("IO error: Input/output error");
     process.remove_disk(leader).await;
     (process, starved)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_starved_voter_takes_a_few_entries_from_a_new_leader_that_needs_it() {
+async fn in_full_a_starved_voter_takes_a_few_entries_from_a_new_leader_that_needs_it() {
     let (process, starved) = group_without_leader((2..5).map(growing_command)).await;
     process.submit_operation(5).await;
     process.wait_until_caught_up(starved).await;
@@ -201,7 +203,7 @@ async fn a_starved_voter_takes_a_few_entries_from_a_new_leader_that_needs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_starved_voter_takes_only_its_allowance_of_a_backlog_from_a_new_leader() {
+async fn in_full_a_starved_voter_takes_only_its_allowance_of_a_backlog_from_a_new_leader() {
     let large_command = |number| {
         let command = RootCommand::ReserveBucket {
             name: "b".repeat(1 << 20),
