@@ -169,3 +169,4 @@ old-release: deps-build
 	@scripts/build-old-release f172897 >/dev/null
 	@scripts/build-old-release af31652 >/dev/null
 	@scripts/build-old-release ca6c5ad4 >/dev/null
+	@scripts/build-old-release e72f1aa5 >/dev/null

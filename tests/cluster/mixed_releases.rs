@@ -19,6 +19,7 @@ use crate::harness::{cairn_command_for, eventually, free_port, seeded_body};
 pub(super) const RELEASE_0_2: OldRelease = OldRelease { commit: "f172897", level: ClusterLevel::V1 };
 const RELEASE_0_3: OldRelease = OldRelease { commit: "af31652", level: ClusterLevel::V5 };
 const RELEASE_0_4: OldRelease = OldRelease { commit: "ca6c5ad4", level: ClusterLevel::V6 };
+const RELEASE_0_5: OldRelease = OldRelease { commit: "e72f1aa5", level: ClusterLevel::V7 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NODES: usize = 3;
 /// Number of groups in addition to the root group.
@@ -103,13 +104,18 @@ async fn a_cluster_of_0_4_upgrades_one_node_at_a_time_and_can_go_back_until_fini
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_0_5_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
+    Box::pin(run_upgrade_drill(RELEASE_0_5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_full_raft_snapshots_pass_between_0_3_and_this_release() {
     Box::pin(super::catch_up::check_snapshots_between_releases(&build_old_binary(&RELEASE_0_3))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_raft_snapshots_pass_between_0_4_and_this_release() {
-    Box::pin(super::catch_up::check_snapshots_between_releases(&build_old_binary(&RELEASE_0_4))).await;
+async fn in_full_raft_snapshots_pass_between_0_5_and_this_release() {
+    Box::pin(super::catch_up::check_snapshots_between_releases(&build_old_binary(&RELEASE_0_5))).await;
 }
 
 async fn run_upgrade_drill(release: OldRelease) {

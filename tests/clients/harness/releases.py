@@ -1,3 +1,3 @@
 """The commits of earlier releases, for scripts/build-old-release."""
 
-PREVIOUS_RELEASE = "ca6c5ad4"
+PREVIOUS_RELEASE = "e72f1aa5"

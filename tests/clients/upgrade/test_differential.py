@@ -5,7 +5,6 @@ Status, headers and bodies are compared after ids and times are masked. `EXPECTE
 
 import collections
 import contextlib
-import dataclasses
 import json
 import re
 
@@ -30,7 +29,7 @@ IDS_AND_TIMES = [
     r"\b1\d{12}\b",
     r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
     # Request and host ids, users' ids and signatures. An ETag is preceded by a quote, and stays.
-    r"(?<!quot;)(?<!etag: \")\b([0-9A-F]{16}|[0-9a-f]{32}|[0-9a-f]{64})\b",
+    r"(?<!quot;)(?<!ETag: \")\b([0-9A-F]{16}|[0-9a-f]{32}|[0-9a-f]{64})\b",
     r"(?<=\\n)[0-9a-f]{64}",
     r"([0-9a-f]{2} ){20,}[0-9a-f]{2}",
     r"\b[A-Z0-9]{20,21}\b",
@@ -43,43 +42,8 @@ MASK = re.compile("|".join(f"(?:{pattern})" for pattern in IDS_AND_TIMES))
 # These describe the process or its disks. JSON must keep its fields, and other bodies are not compared.
 MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|scrub|site|config)[\w/]*)")
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
-# The console's pages and files that this release has redesigned. Their statuses and headers are still compared, apart
-# from the ETag, and they must keep all their forms and fields.
-REDESIGNED_PAGES = re.compile(r"/_cairn/console/(objects|settings|usage|users?|keys|assets/console\.css)\?.*")
-FORMS_AND_FIELDS = re.compile(rb'<form [^>]*?action="([^"?]+)|<(?:input|select|textarea|button) [^>]*?\bname="([^"]+)')
-# The filter of the objects page now sends `search`. Links with `filter` still work.
-REPLACED_FIELDS = {b"filter"}
-
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
-EXPECTED = [("`cairn metadata-group pin`", "admin/v1/metadata-groups/", {403, 405}, {400, 403})]
-
-# The elements of a listing before its entries, and the phrase of the changelog about their order and the empty markers.
-LISTING_HEAD = re.compile(r"<(Name|Bucket)>.*?(?=<IsTruncated>)")
-LISTING_CHANGE = "Listings have their elements in S3's order"
-EMPTY_NEXT_MARKERS = "<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextUploadIdMarker>"
-
-# Text that responses have gained, by the phrase of the changelog about it.
-ADDED_TEXT = {
-    "own-buckets": re.compile(r'own-buckets, |,"own_buckets":true'),
-    "inline-limit": re.compile(r'inline-limit, |,"inline_limit":"auto"'),
-    "InvalidBucketName": re.compile(r"(?<=is not valid\.) A bucket name [^<\"]+"),
-    "**Requests** page": re.compile(r'<a href="/_cairn/console/requests">\w+</a>'),
-    "S3 Users": re.compile(r" For an LDAP or OpenID Connect group of this name, name the policy [^ ]+\."),
-}
-
-# The paths whose end this release masks in the audit log, by error, and the phrase of the changelog about that.
-KEY_PATH = r"admin/v1/(?:keys|site/keys|site/secrets)/"
-USER_PATH = r"admin/v1/(?:users|user-quota|site/users)/"
-MEMBER_PATH = r"admin/v1/groups/[^/]*/members/"
-MASKED_PATHS = {"AccessDenied": KEY_PATH, "MethodNotAllowed": f"{KEY_PATH}|{USER_PATH}|{MEMBER_PATH}"}
-MASKING_CHANGE = "audit log masks"
-
-
-def with_masked_path(line):
-    """An audit line of the previous release, as this one must write it."""
-    route = MASKED_PATHS.get(line.get("error"))
-    found = route and re.fullmatch(f"({route})(.*?)(/(?:enable|keys|secret|verify))?", line.get("key", ""))
-    return line | {"key": line["key"].replace(found[2], "*")} if found and len(found[2].encode()) >= 8 else line
+EXPECTED = []
 
 
 def is_expected(request, old, new):
@@ -87,34 +51,15 @@ def is_expected(request, old, new):
     return any(path.startswith(paths) and old in before and new in after for _, paths, before, after in EXPECTED)
 
 
-def sorted_elements(head):
-    return "".join(sorted(re.findall(r"<\w+>[^<]*</\w+>", head[0].replace(EMPTY_NEXT_MARKERS, ""))))
-
-
 def comparable(request, response, is_measured):
     headers = [f"{name}: {value}" for name, value in response.headers]
     body = response.body.decode(errors="backslashreplace")
-    body = LISTING_HEAD.sub(sorted_elements, body)
     # MinIO's API encrypts some responses, with a random salt.
     is_opaque = is_measured or (getattr(request, "region", None) == "" and "\\x" in body)
     if is_opaque or MASK.search(body) or "<ListMultipartUploadsResult" in body:
-        headers = [re.sub(r"^content-length: \d+", "content-length: *", line) for line in headers]
+        headers = [re.sub(r"^Content-Length: \d+", "Content-Length: *", line) for line in headers]
     masked = sorted(MASK.sub("*", line) for line in headers)
     return response.status, response.continued, masked, "" if is_opaque else MASK.sub("*", body)
-
-
-def without_added_text(response):
-    body = response.body.decode(errors="surrogateescape")
-    for pattern in ADDED_TEXT.values():
-        body = pattern.sub("", body)
-    body = body.encode(errors="surrogateescape")
-    length = ("content-length", str(len(response.body)))
-    headers = [("content-length", str(len(body))) if header == length else header for header in response.headers]
-    return dataclasses.replace(response, body=body, headers=headers)
-
-
-def without_etag(response):
-    return dataclasses.replace(response, headers=[header for header in response.headers if header[0] != "etag"])
 
 
 def difference(request, old, new):
@@ -125,12 +70,6 @@ def difference(request, old, new):
         before, after = ({field.split(":")[0] for field in fields(json.loads(it.body), "")} for it in (old, new))
         if lost := {field for field in before - after if "[]" not in field}:
             return f"lost fields {lost}"
-    if REDESIGNED_PAGES.fullmatch(target):
-        before, after = ({b"".join(found) for found in FORMS_AND_FIELDS.findall(it.body)} for it in (old, new))
-        if lost := before - after - REPLACED_FIELDS:
-            return f"lost forms or fields {sorted(lost)}"
-        old, new = without_etag(old), without_etag(new)
-        is_measured = True
     for before, after in zip(comparable(request, old, is_measured), comparable(request, new, is_measured), strict=True):
         if before != after:
             before, after = str(before), str(after)
@@ -153,7 +92,7 @@ class Pair:
         for request, new_request in zip(requests, new_requests or requests, strict=True):
             old, new = send(self.ports[0], request), send(self.ports[1], new_request)
             self.statuses[old.status] += 1
-            found = difference(request, old, without_added_text(new))
+            found = difference(request, old, new)
             if found and is_expected(request, old.status, new.status):
                 self.excepted_ids |= {dict(response.headers)["x-amz-request-id"] for response in (old, new)}
             elif found:
@@ -167,8 +106,6 @@ class Pair:
             server.stop()
             lines = [json.loads(line) for line in (server.log.parent / "audit").read_text().splitlines()]
             lines = [line for line in lines if line["request_id"] not in self.excepted_ids]
-            if server is self.servers[0]:
-                lines = map(with_masked_path, lines)
             # The sizes of responses are compared with their headers.
             lines = [line | {"duration_us": 0, "sent": 0} for line in lines]
             yield collections.Counter(MASK.sub("*", json.dumps(line)) for line in lines)
@@ -182,9 +119,6 @@ def started(directory, console_ports=None):
         for number, server in enumerate(servers):
             server.arguments += ["--domain", HOST, "--website-domain", corpus.WEBSITES, "--allow-faults"]
             server.arguments += ["--audit-file", server.log.parent / "audit"]
-            if binaries[number] == BINARY:
-                # This must restore the previous spelling exactly.
-                server.arguments += ["--header-case", "lower"]
             if console_ports:
                 server.arguments += ["--console-address", f"127.0.0.1:{console_ports[number]}"]
             server.start([binaries[number]])
@@ -231,7 +165,7 @@ def test_the_console_responds_alike_after_a_login(tmp_path, keys):
         pair.compare([corpus.login(corpus.WRONG_SECRET)])
         sessions = []
         for port, response in zip(pair.ports, pair.compare([corpus.login(keys)]), strict=True):
-            cookie = dict(response.headers)["set-cookie"].split(";")[0]
+            cookie = dict(response.headers)["Set-Cookie"].split(";")[0]
             page = send(port, Request("GET", "/_cairn/console", headers={"cookie": cookie})).body.decode()
             sessions.append(corpus.console(cookie, re.search('name="csrf" value="([0-9a-f]+)"', page)[1]))
         pair.compare(*sessions)
@@ -249,6 +183,4 @@ def test_a_port_of_its_own_for_the_console_responds_alike(tmp_path):
 
 def test_the_changelog_lists_each_expected_difference():
     changelog = " ".join((TOP / "CHANGELOG.md").read_text().split())
-    assert LISTING_CHANGE in changelog
-    assert [phrase for phrase in [*ADDED_TEXT, MASKING_CHANGE] if phrase not in changelog] == []
     assert [phrase for phrase, *_ in EXPECTED if phrase not in changelog] == []

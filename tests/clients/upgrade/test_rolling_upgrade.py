@@ -14,7 +14,7 @@ from harness.tools import run
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", ["af31652", PREVIOUS_RELEASE])
+@pytest.mark.parametrize("release", ["ca6c5ad4", PREVIOUS_RELEASE])
 def test_the_clients_upload_and_read_back_while_each_node_is_upgraded(tmp_path, release):
     old = run(TOP / "scripts/build-old-release", release).stdout.strip()
     contents = {}
