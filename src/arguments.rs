@@ -149,7 +149,7 @@ pub enum CliCommand {
     /// versions (?history), but not annotations. Totals count each shard as a copy. A shard is verified by its own
     /// hash; only the scrub also decodes stripes.
     Fsck {
-        /// Also read and verify every copy and shard.
+        /// Also read and verify every copy and shard, and compare multipart objects with their ETags.
         #[arg(long)]
         verify: bool,
         /// Rebuild missing and corrupt copies and shards.

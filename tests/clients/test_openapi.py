@@ -108,6 +108,7 @@ def call_chunks_and_backup(api, disk):
     api("fsck_group", group, verify="")
     api("fsck_disk", disk)
     api("fsck_metadata", disk)
+    api("fsck_etags", body={})
     api("fsck_objects", body=[f"{group}-{chunk}"])
     for operation in ["gc_groups", "gc_disks", "gc", "start_scrub", "scrub"]:
         api(operation)

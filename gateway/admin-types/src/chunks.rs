@@ -155,6 +155,33 @@ bodies! {
         pub version: Option<String>,
     }
 
+    /// A page of versions that have a multipart ETag. Each is named as `s3://BUCKET/KEY?versionId=ID`.
+    #[derive(Default)]
+    pub struct ETagPage {
+        pub matching: u64,
+        /// The versions whose content contradicts their ETag.
+        pub contradicting: Vec<String>,
+        /// The versions that could not be read or decrypted.
+        pub unreadable: Vec<String>,
+        /// The versions with SSE-KMS or SSE-C, which are not checked.
+        pub sealed: u64,
+        pub next: Option<ETagCursor>,
+    }
+
+    /// Where the check of ETags continues.
+    #[derive(Default)]
+    pub struct ETagCursor {
+        #[serde(default)]
+        pub bucket: String,
+        /// The key of the last version that was checked; null once the bucket is finished.
+        pub after: Option<String>,
+        pub version: Option<String>,
+        /// Identifies the content of the next version, if a page ended within it.
+        pub body: Option<String>,
+        /// The MD5s of that version's first parts, in hexadecimal.
+        pub md5s: Option<String>,
+    }
+
     #[cfg_attr(test, schemars(rename = "Garbage"))]
     pub struct GarbageReport {
         /// Whether a nearly full disk has shortened the grace time.

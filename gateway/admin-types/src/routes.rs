@@ -110,6 +110,8 @@ routes! {
     fsck_metadata(disk) ["after", "verify"] => chunks::FsckPage = POST "admin/v1/fsck/metadata/{disk}", "Heal";
     /// Search one page of one bucket for the versions, parts and history that need the listed chunks.
     fsck_objects() ["after", "bucket", "version"] <= Vec<String> => chunks::AffectedObjects = POST "admin/v1/fsck/objects", "Heal";
+    /// Compare one page of versions with their multipart ETags. The body is `{}`, or the previous page's `next`.
+    fsck_etags() <= chunks::ETagCursor => chunks::ETagPage = POST "admin/v1/fsck/etags", "Heal";
     /// Show the state of garbage collection.
     gc() => chunks::GarbageReport = GET "admin/v1/gc", "ServerInfo";
     /// Run one bounded step of garbage collection in each group. No grace time is shortened.

@@ -26,6 +26,7 @@ pub mod settings;
 pub mod shares;
 pub mod space;
 pub mod storage_class;
+pub mod stored_parts;
 pub mod trace;
 pub mod traffic;
 pub mod users;

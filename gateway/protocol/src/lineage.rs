@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::error::{Code, S3Error};
 use crate::lock::lock_mode_name;
+use crate::operation::RequestedVersion;
 
 /// Requests [`SITE_HEADER`] from HeadBucket, and lineages as well from HeadObject, GetObject and ListObjectVersions.
 pub const READ_LINEAGE_HEADER: &str = "x-cairn-read-lineage";
@@ -25,14 +26,23 @@ pub const LINEAGE_HEADER: &str = "x-cairn-lineage";
 /// [`SITE_HEADER`] and, if there is a copy, its version id, lineage and lock.
 pub const FIND_COPY_HEADER: &str = "x-cairn-find-copy";
 
-/// The start of the names of the two headers below. A signature must cover them.
+/// The start of the names of the import headers below. A signature must cover them.
 pub const IMPORT_HEADER_PREFIX: &str = "x-cairn-import-";
 /// The modification time that an imported version keeps, in Unix milliseconds.
 pub const IMPORT_MODIFIED_HEADER: &str = "x-cairn-import-modified";
 /// The ETag that an imported version keeps.
 pub const IMPORT_ETAG_HEADER: &str = "x-cairn-import-etag";
+/// Makes a multipart upload replace the content of a version, instead of adding one. Its value is the version id, a
+/// space, and the version's present ETag. CreateMultipartUpload and CompleteMultipartUpload both carry it.
+pub const IMPORT_REPLACES_HEADER: &str = "x-cairn-import-replaces";
 /// Returned by HeadBucket with [`SITE_HEADER`], if the caller may use the import headers.
 pub const IMPORT_ALLOWED_HEADER: &str = "x-cairn-import-allowed";
+/// Returned with [`IMPORT_ALLOWED_HEADER`], if the cluster's level allows [`IMPORT_REPLACES_HEADER`].
+pub const IMPORT_CAN_REPLACE_HEADER: &str = "x-cairn-import-can-replace";
+/// With [`READ_LINEAGE_HEADER`], requests [`CONTENT_ETAG_HEADER`] from HeadObject. Needs [`IMPORT_ACTION`].
+pub const READ_CONTENT_ETAG_HEADER: &str = "x-cairn-read-content-etag";
+/// The ETag, without quotes, that follows from the digests computed at a version's upload. Absent if they are unknown.
+pub const CONTENT_ETAG_HEADER: &str = "x-cairn-content-etag";
 /// Makes MinIO store the files in a PutObject's tar archive, instead of the archive. Cairn refuses it.
 pub const SNOWBALL_HEADER: &str = "x-amz-meta-snowball-auto-extract";
 /// States that [`SNOWBALL_HEADER`] is only the stored metadata of an archive that is being restored or copied.
@@ -74,14 +84,33 @@ pub fn parse_imported_etag(headers: &HeaderMap) -> Result<Option<ETag>, S3Error>
         headers,
         IMPORT_ETAG_HEADER,
         "32 hexadecimal digits, and optionally a dash and the number of parts",
-        |text| {
-            let text = text.trim_matches('"');
-            let (digits, parts) = text.split_once('-').map_or((text, None), |(digits, parts)| (digits, Some(parts)));
-            let mut md5 = [0; 16];
-            hex::decode_to_slice(digits, &mut md5).ok()?;
-            Some(ETag { md5, parts: parts.map(u16::from_str).transpose().ok()? })
-        },
+        parse_etag,
     )
+}
+
+/// The value of [`IMPORT_REPLACES_HEADER`].
+pub struct RequestedReplacement {
+    pub version: RequestedVersion,
+    pub etag: ETag,
+}
+
+/// Parses [`IMPORT_REPLACES_HEADER`].
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn parse_replacement(headers: &HeaderMap) -> Result<Option<RequestedReplacement>, S3Error> {
+    parse_header(headers, IMPORT_REPLACES_HEADER, "a version id, a space and that version's ETag", |text| {
+        let (version, etag) = text.split_once(' ')?;
+        Some(RequestedReplacement { version: RequestedVersion::parse(Some(version)).ok()?, etag: parse_etag(etag)? })
+    })
+}
+
+fn parse_etag(text: &str) -> Option<ETag> {
+    let text = text.trim_matches('"');
+    let (digits, parts) = text.split_once('-').map_or((text, None), |(digits, parts)| (digits, Some(parts)));
+    let mut md5 = [0; 16];
+    hex::decode_to_slice(digits, &mut md5).ok()?;
+    Some(ETag { md5, parts: parts.map(u16::from_str).transpose().ok()? })
 }
 
 fn parse_header<T>(

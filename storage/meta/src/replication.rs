@@ -87,7 +87,12 @@ fn trim_to_replication_labels(record: VersionRecord) -> VersionRecord {
             value.truncate(2);
             true
         }
-        VersionLabel::Acl | VersionLabel::Initiator | VersionLabel::Annotations | VersionLabel::Condition => false,
+        VersionLabel::Acl
+        | VersionLabel::Initiator
+        | VersionLabel::Annotations
+        | VersionLabel::Condition
+        | VersionLabel::Replaces
+        | VersionLabel::ForeignETag => false,
     });
     VersionRecord { attributes: ObjectAttributes { labels, ..ObjectAttributes::default() }, ..record }
 }

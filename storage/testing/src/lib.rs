@@ -10,7 +10,7 @@ pub mod samples;
 
 use std::fmt::Debug;
 
-pub use self::samples::{level4, level5, level6};
+pub use self::samples::{level4, level5, level6, level8};
 
 /// Defines one test for each `target, seeds;` pair of functions in the current module. The test runs the fuzz target on
 /// inputs generated from the seeds.

@@ -3,6 +3,7 @@
 
 mod affected;
 mod backup;
+mod etags;
 mod restore;
 
 use cairn_gateway_admin_types::routes::ROUTES;
@@ -39,6 +40,9 @@ pub fn maintenance_routes() -> RouterBuilder {
         )
         .bind(ROUTES.fsck_objects, async |gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest| {
             affected::search_page_for_affected_objects(&gateway, pass, request).await.map(SortedJson)
+        })
+        .bind(ROUTES.fsck_etags, async |gateway: Gateway, pass: AuthorizedPass, request: GatewayRequest| {
+            etags::check_page_of_etags(&gateway, pass, request).await.map(SortedJson)
         })
         .merge(backup::routes())
         .merge(restore::routes())

@@ -2,13 +2,13 @@
 //!
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload.
 
+use cairn_gateway_core::stored_parts::multipart_etag;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{CompletedPart, trim_xml_whitespace};
 use cairn_storage_api::meta::command::CompletedPartRef;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind, ETag, PartRecord};
 use http::HeaderMap;
-use md5::{Digest, Md5};
 
 use super::checksum::{UploadChecksum, checksum_mismatch_error, lowercase_name, parse_checksum_type};
 use crate::object::conditions::parse_etag;
@@ -138,7 +138,7 @@ pub fn validate_and_combine_parts(
     Ok(AssembledObject {
         parts: parts.iter().map(|part| CompletedPartRef { number: part.number, id: part.id }).collect(),
         size,
-        etag: object_etag(&parts),
+        etag: multipart_etag(&parts.iter().map(|part| part.md5).collect::<Vec<_>>()),
         checksum,
     })
 }
@@ -182,15 +182,6 @@ fn check_part_sizes(parts: &[&PartRecord], min_part_len: u64) -> Result<(), S3Er
             .with_detail("PartNumber", small.number.to_string())
             .with_detail("ETag", hex::encode(small.md5))),
     }
-}
-
-/// Computes a multipart ETag: the MD5 of the parts' MD5s, with the number of parts.
-fn object_etag(parts: &[&PartRecord]) -> ETag {
-    let mut md5 = Md5::new();
-    for part in parts {
-        md5.update(part.md5);
-    }
-    ETag { md5: md5.finalize().into(), parts: u16::try_from(parts.len()).ok() }
 }
 
 fn combine_part_checksums(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Result<Option<Checksum>, S3Error> {

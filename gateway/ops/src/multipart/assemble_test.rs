@@ -1,6 +1,7 @@
 use cairn_storage_api::meta::record::StoredBody;
 use cairn_storage_base::types::ManifestId;
 use http::{HeaderName, HeaderValue};
+use md5::{Digest, Md5};
 use proptest::prelude::*;
 
 use super::*;

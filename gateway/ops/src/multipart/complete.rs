@@ -9,21 +9,24 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::checksum::DEFAULT_ALGORITHM;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
+use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, XmlDocument};
 use cairn_gateway_sse as sse;
+use cairn_storage_api::meta::command::CompleteImport;
 use cairn_storage_api::meta::commands::{MaybeReplica, ReplicaWriteOutcome};
 use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{Checksum, ETag, PartRecord, UploadRecord, VersionLabel, Versioning};
 use cairn_storage_api::meta::{Rejection, commands, queries};
-use cairn_storage_base::types::{ManifestId, UploadId, VersionId};
+use cairn_storage_base::types::{ClusterLevel, ManifestId, UploadId, VersionId};
+use futures::future::Either;
 use http::HeaderValue;
 use http::header::HOST;
 
 use super::assemble::{self, DeclaredObject, MIN_PART_LEN, validate_and_combine_parts};
 use super::condition::{completion_error, decode_and_authorize_condition};
-use super::{parse_upload_id, recompute};
+use super::{parse_upload_id, recompute, replace};
 use crate::object::response::{insert_expiration_header, write_checksum};
 use crate::object::{check_object_length, conditions, metadata, replica, version};
 
@@ -44,6 +47,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
     let declared = DeclaredObject::take_from_headers(Arc::make_mut(&mut request.headers))?;
     let requested_id = parse_upload_id(&request.query)?;
     let imported_etag = replica::parse_and_authorize_imported_etag(&access, &request)?;
+    let replaces = replace::parse_and_authorize_replacement(&access, &request)?;
     metadata::authorize_write_condition(&access, &condition).await?;
     // Reject unauthorized callers and unknown uploads before spending memory on the body.
     match upload::fetch_upload_state(&access, requested_id).await?.1 {
@@ -80,7 +84,10 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
             match fetch_upload_state_and_parts(&access, requested_id, &requested_parts).await? {
                 (UploadState::Open(upload), uploaded_parts) => (upload, uploaded_parts),
                 (UploadState::Completed(completed), _) if request_digests.contains(&completed.request_digest) => {
-                    let is_null_version = access.loaded_bucket().versioning != Versioning::Enabled;
+                    let is_null_version = match &replaces {
+                        Some(replaces) => replaces.version == RequestedVersion::Null,
+                        None => access.loaded_bucket().versioning != Versioning::Enabled,
+                    };
                     let mut checksum = completed.checksum;
                     sse::decrypt_or_clear_checksum(None, &mut checksum);
                     // A completed upload does not record whether it was created with the default algorithm, or with none.
@@ -144,13 +151,16 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         };
         // The number in an ETag also tells clients which parts they can read.
         let etag = imported_etag.filter(|etag| etag.parts == object.etag.parts).unwrap_or(object.etag);
+        let has_foreign_etag = etag != object.etag && gateway.cluster_level() >= ClusterLevel::V8;
+        let replacement =
+            Box::pin(replace::authorize_completion(&access, replaces.as_ref(), &attributes, &object, etag)).await?;
         let manifest = ManifestId::random();
         let is_encrypted = attributes.label(VersionLabel::Encryption).is_some();
         let stored_checksum = sse::encrypt_checksum_if_keyed(data_key.as_ref(), object.checksum.as_ref())?;
         let reported_checksum =
             object.checksum.as_ref().filter(|object_checksum| checksum.is_some() || !is_omitted(object_checksum));
         let command = |bucket| {
-            MaybeReplica(commands::CompleteUpload {
+            let complete = commands::CompleteUpload {
                 bucket,
                 key: request.key.clone(),
                 upload: requested_id,
@@ -161,6 +171,10 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
                 etag,
                 checksum: stored_checksum.clone(),
                 request_digest: request_digests[usize::from(is_encrypted)],
+            };
+            MaybeReplica(match has_foreign_etag || replacement.is_some() {
+                true => Either::Left(CompleteImport::new(complete, has_foreign_etag, replacement)),
+                false => Either::Right(complete),
             })
         };
         match access.submit_unless_settings_changed(&bucket_state, command).await? {

@@ -20,8 +20,8 @@ use cairn_storage_base::types::{UploadId, now_ms};
 use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
 
-use super::checksum;
 use super::condition::authorize_and_precheck_condition;
+use super::{checksum, replace};
 use crate::object::response::{checksum_type_name, insert_abort_date};
 use crate::object::{conditions, metadata, replica};
 
@@ -40,6 +40,10 @@ const COUNT_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CreateMultipartUpload.html>
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    let replacement_attributes = match replace::parse_and_authorize_replacement(&access, &request)? {
+        Some(requested) => Some(Box::pin(replace::load_upload_attributes(&access, &requested)).await?),
+        None => None,
+    };
     let attributes = attributes::parse_attribute_headers(&request.headers)?;
     cairn_gateway_protocol::limits::check_stored_headers_size(&attributes)?;
     let acl = RequestedAcl::from_headers(&request.headers)?;
@@ -85,10 +89,17 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     };
     let mut attempts_left = MAX_ATTEMPTS;
     let stored_attributes = loop {
-        let encryption = ObjectEncryption::for_request(&access, &request.headers).await?;
-        let stored_attributes = sse::encrypt_attributes_if_enabled(encryption.as_ref(), attributes.clone(), None)?;
+        let (encryption, stored_attributes) = match &replacement_attributes {
+            Some(stored) => (None, stored.clone()),
+            None => {
+                let encryption = ObjectEncryption::for_request(&access, &request.headers).await?;
+                let stored = sse::encrypt_attributes_if_enabled(encryption.as_ref(), attributes.clone(), None)?;
+                (encryption, stored)
+            }
+        };
         let bucket_state = access.loaded_bucket();
-        let result = match sse::is_encryption_current(&access, encryption.as_ref()) {
+        let result = match replacement_attributes.is_some() || sse::is_encryption_current(&access, encryption.as_ref())
+        {
             true => {
                 access
                     .submit_unless_settings_changed(&bucket_state, |bucket| command(bucket, &stored_attributes))

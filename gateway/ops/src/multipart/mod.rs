@@ -15,14 +15,15 @@ mod condition;
 mod flow_test;
 mod part;
 mod recompute;
+mod replace;
 
 use std::sync::Arc;
 
 use cairn_gateway_core::gate::{BucketAccess, upload};
-use cairn_gateway_protocol::error::{S3Error, no_such_upload};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_storage_api::meta::query::UploadState;
-use cairn_storage_api::meta::record::{DirectoryEntry, UploadRecord};
+use cairn_storage_api::meta::record::{DirectoryEntry, UploadRecord, VersionLabel};
 use cairn_storage_base::types::UploadId;
 
 /// Parses the `uploadId` query parameter.
@@ -45,6 +46,12 @@ async fn load_and_authorize_open_upload(
     match upload::fetch_upload_state(access, id).await? {
         (entry, UploadState::Open(upload)) => {
             access.authorize_adding_to_upload(&upload)?;
+            // No quota limits the parts of a replacement, and only its initiator is known to be an importer.
+            if upload.attributes.label(VersionLabel::Replaces).is_some()
+                && upload::upload_initiator(&upload) != access.caller().id
+            {
+                return Err(Code::AccessDenied.into());
+            }
             Ok((entry, *upload))
         }
         (_, UploadState::Unknown | UploadState::Completed(_)) => Err(no_such_upload(&id.to_string())),

@@ -6,7 +6,7 @@ use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_data::IncomingBody;
 use cairn_gateway_sse as sse;
-use cairn_storage_api::meta::record::ETag;
+use cairn_storage_api::meta::record::{ETag, VersionLabel};
 use http::Response;
 
 use super::part::{self, PartTarget};
@@ -32,8 +32,10 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let data_key = sse::authorize_part_and_unseal_key(&access, &upload, &headers).await?;
     incoming.key.clone_from(&data_key);
 
-    let (stored, digests, pending_pieces) =
-        metadata::store_body_within_quota(&access, bucket_entry.group, incoming, Some((id, number))).await?;
+    let (stored, digests, pending_pieces) = match upload.attributes.label(VersionLabel::Replaces) {
+        Some(_) => metadata::data_path_for_key(&access).store_to_quorum(bucket_entry.group, incoming).await?,
+        None => metadata::store_body_within_quota(&access, bucket_entry.group, incoming, Some((id, number))).await?,
+    };
     let target = PartTarget { access: &access, bucket_entry: &bucket_entry, upload: id, number, data_key };
     let record = part::commit_part(target, stored, digests).await?;
     pending_pieces.wait_or_queue_repair().await;

@@ -11,6 +11,7 @@ use axum::body::Body;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
+use cairn_gateway_core::stored_parts::appended_etag_digest;
 use cairn_gateway_data::{IncomingBody, with_current_age};
 use cairn_gateway_protocol::append::{WRITE_OFFSET_HEADER, is_append};
 use cairn_gateway_protocol::checksum;
@@ -28,7 +29,6 @@ use cairn_storage_base::types::ManifestId;
 use futures::stream;
 use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use md5::{Digest, Md5};
 
 use super::response::{insert_checksum_headers, insert_etag, insert_expiration_header};
 use super::{check_object_length, check_put_length, conditions, metadata, put_object};
@@ -124,7 +124,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     let _moved_protection = moved_inline_body
         .as_ref()
         .and_then(|moved_inline_body| data_path.protect_from_gc(bucket_entry.group, &moved_inline_body.body));
-    let etag = ETag { md5: appended_etag_digest(&record.etag, &stored.md5), parts: Some(part_count + 1) };
+    let etag = ETag { md5: appended_etag_digest(record.etag.md5, &stored.md5), parts: Some(part_count + 1) };
     let object_checksum = appended_checksum(&record, stored.checksum.as_ref(), stored.size);
     let seal_checksum = |checksum: Option<&Checksum>| sse::encrypt_checksum_if_keyed(data_key.as_ref(), checksum);
     let part_checksum = seal_checksum(stored.checksum.as_ref())?;
@@ -244,12 +244,6 @@ fn check_append_headers(headers: &HeaderMap, record: &VersionRecord) -> Result<(
             Err(S3Error::with_message(Code::InvalidRequest, problem).with_detail("Header", name))
         }
     }
-}
-
-/// Computes the ETag digest after an append: the MD5 of the old digest and the new part's MD5. After the first append,
-/// this equals the digest of a two-part multipart upload.
-fn appended_etag_digest(old: &ETag, part: &[u8; 16]) -> [u8; 16] {
-    Md5::new().chain_update(old.md5).chain_update(part).finalize().into()
 }
 
 /// Derives the whole object's checksum after an append. Returns `None` unless the object's and the new part's checksums

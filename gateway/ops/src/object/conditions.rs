@@ -232,7 +232,7 @@ pub(crate) fn condition_header_name(condition: &WriteCondition) -> Option<&'stat
 }
 
 /// Builds a 412. Clients such as Python's s3fs choose their exception by its `Condition` element.
-pub(super) fn precondition_failed_error(condition: &str) -> S3Error {
+pub(crate) fn precondition_failed_error(condition: &str) -> S3Error {
     S3Error::from(Code::PreconditionFailed).with_detail("Condition", condition)
 }
 

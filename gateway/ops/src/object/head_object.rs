@@ -4,13 +4,15 @@ use cairn_gateway_core::encryption::CustomerKey;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error;
-use cairn_gateway_protocol::lineage::{FIND_COPY_HEADER, parse_lineage_header};
+use cairn_gateway_protocol::lineage::{
+    CONTENT_ETAG_HEADER, FIND_COPY_HEADER, READ_CONTENT_ETAG_HEADER, insert_header, parse_lineage_header,
+};
 use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::overrides::HeaderOverrides;
 use super::response::{RequestedBytes, ServedBytes, build_object_response_head};
-use super::{conditions, disclosure, lineage, metadata, range, tagging};
+use super::{conditions, disclosure, lineage, metadata, range, replica, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadObject.html>
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
@@ -61,5 +63,13 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     disclosure::redact_lock_headers(&access, &record, response.headers_mut());
     lineage::insert_lineage_if_requested(&access, &request.headers, &record, response.headers_mut());
     tagging::insert_tag_count_if_readable(&access, &request.version, &record, response.headers_mut());
+    // This costs a query for each part, so only an importer may request it.
+    if request.headers.contains_key(READ_CONTENT_ETAG_HEADER)
+        && lineage::should_include_lineage(&access, &request.headers)
+        && replica::authorize_import(&access, &request).is_ok()
+        && let Some(etag) = Box::pin(lineage::query_content_etag(&access, &record)).await?
+    {
+        insert_header(response.headers_mut(), CONTENT_ETAG_HEADER, etag);
+    }
     Ok(response)
 }

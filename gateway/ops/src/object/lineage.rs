@@ -3,6 +3,8 @@
 use axum::body::Body;
 use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_core::stored_parts::StoredParts;
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lineage::{
     self, LINEAGE_ELEMENT, LINEAGE_HEADER, READ_LINEAGE_HEADER, RETENTION_ELEMENT, SITE_HEADER,
 };
@@ -10,7 +12,7 @@ use cairn_gateway_protocol::lock;
 use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::lineage::{LabelRevision, Lineage, SiteId};
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::record::{VersionLabel, VersionLock, VersionRecord};
+use cairn_storage_api::meta::record::{ETag, VersionLabel, VersionLock, VersionRecord};
 use cairn_storage_base::types::ClusterLevel;
 use http::{HeaderMap, Response};
 
@@ -54,6 +56,15 @@ pub(super) fn insert_lineage_if_requested(
         let site = access.site_id();
         lineage::insert_header(response, SITE_HEADER, site);
         lineage::insert_header(response, LINEAGE_HEADER, redacted_lineage(access, site, access.key(), record));
+    }
+}
+
+/// Returns the ETag that follows from the MD5s computed when the version's parts were uploaded, if those are kept.
+pub(crate) async fn query_content_etag(access: &BucketAccess, record: &VersionRecord) -> Result<Option<ETag>, S3Error> {
+    let client = access.gateway().client(access.authorized_pass());
+    match StoredParts::load(client, &access.loaded_bucket().entry, access.key(), record.version).await? {
+        Some(parts) if parts.record.body == record.body => parts.query_uploaded_etag().await,
+        _ => Ok(None),
     }
 }
 

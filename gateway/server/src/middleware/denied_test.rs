@@ -248,7 +248,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
          users users/ben/keys users/ben/disable users/carl/enable keys/rotate keys/K/secret keys/K/disable keys/K/enable \
          groups/g/disable groups/g/enable nodes/1/drain nodes/1/undrain nodes/1/remove disks/1/drain disks/1/undrain \
          disks/1/remove clock/reset config/gc-grace quota/annas user-quota/ben gc/groups gc/disks scrub/start \
-         fsck/objects fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify config/history-window \
+         fsck/objects fsck/etags fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify config/history-window \
          gc/early/groups gc/early/disks replication/verify/annas replication/resync/annas \
          backup/sessions backup/sessions/1/renew restore/key restore/buckets/b restore/buckets/b/steps unknown",
     ),

@@ -9,8 +9,8 @@ use cairn_storage_base::types::{
 };
 
 use super::command::{
-    CompletedPartRef, CopyChunks, DeleteOutcome, DeleteTarget, NewBody, PutAnnotated, ResealedSecret, SetAnnotation,
-    StorePart, WriteCondition,
+    CompleteImport, CompletedPartRef, CopyChunks, DeleteOutcome, DeleteTarget, NewBody, PutAnnotated, ReplacementKind,
+    ResealedSecret, SetAnnotation, StorePart, WriteCondition,
 };
 use super::history::{
     BucketSnapshot, CopyKey, HistoryCommand, HistoryOutcome, HistoryPoint, KeyCopyOutcome, SnapshotKind,
@@ -92,6 +92,30 @@ request!(Command, CommandOutcome; PutAnnotated, |put| Command::PutAnnotated(Box:
     CommandOutcome::Version(record) => record
 });
 request!(Command, CommandOutcome; CopyChunks, |copy| Command::CopyChunks(Box::new(copy)), Some, Box<VersionRecord> {
+    CommandOutcome::Version(record) => record
+});
+impl CompleteImport {
+    pub fn new(complete: CompleteUpload, has_foreign_etag: bool, replacement: Option<ReplacementKind>) -> Self {
+        let CompleteUpload { bucket, key, upload, condition, parts, manifest, size, etag, checksum, request_digest } =
+            complete;
+        Self {
+            bucket,
+            key,
+            upload,
+            condition,
+            parts,
+            manifest,
+            size,
+            etag,
+            checksum,
+            request_digest,
+            has_foreign_etag,
+            replacement,
+        }
+    }
+}
+
+request!(Command, CommandOutcome; CompleteImport, |import| Command::CompleteImport(Box::new(import)), Some, Box<VersionRecord> {
     CommandOutcome::Version(record) => record
 });
 request!(Command, CommandOutcome; StorePart, |part| Command::StorePart(Box::new(part)), Some, Box<PartRecord> {

@@ -1,11 +1,12 @@
-//! The values of `VersionLabel::Replication` and `VersionLabel::Condition`, and the versioned encoding that rules and lineages share with them.
+//! The values of the labels `Replication`, `Condition` and `Replaces`, and the versioned encoding that rules and
+//! lineages share with them.
 
 use bytes::Bytes;
 use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Rejection, WriteCondition};
-use super::record::{ObjectAttributes, VersionLabel};
+use super::record::{ObjectAttributes, StoredBody, VersionLabel, VersionRecord};
 
 /// The longest [`ReplicaProvenance::origin`], in bytes.
 pub const MAX_ORIGIN_LEN: usize = 128;
@@ -114,5 +115,30 @@ impl WriteCondition {
             None => Ok(Self::Always),
             Some(label) => decode(CONDITION_FORMAT, label).ok_or(Rejection::Invalid),
         }
+    }
+}
+
+/// The first byte of an encoded [`ReplacedVersion`].
+const REPLACED_VERSION_FORMAT: u8 = 1;
+
+/// The value of `VersionLabel::Replaces`: a version as it was when the upload that replaces its content began.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedVersion {
+    pub version: VersionId,
+    /// Changes with every replacement, so that only one of two concurrent ones succeeds.
+    body: StoredBody,
+}
+
+impl ReplacedVersion {
+    pub fn from_record(record: &VersionRecord) -> Self {
+        Self { version: record.version, body: record.body.clone() }
+    }
+
+    pub fn from_upload_attributes(attributes: &ObjectAttributes) -> Option<Self> {
+        decode(REPLACED_VERSION_FORMAT, attributes.label(VersionLabel::Replaces)?)
+    }
+
+    pub fn encode(&self) -> Bytes {
+        encode(REPLACED_VERSION_FORMAT, self)
     }
 }

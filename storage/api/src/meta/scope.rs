@@ -29,6 +29,7 @@ impl Command {
             | Self::SetLock { bucket, key, .. } => vec![CacheScope::Key(*bucket, key)],
             Self::SetAnnotation(command) => vec![CacheScope::Key(command.bucket, &command.key)],
             Self::PutAnnotated(command) => vec![CacheScope::Key(command.bucket, &command.key)],
+            Self::CompleteImport(import) => vec![CacheScope::Key(import.bucket, &import.key)],
             Self::CopyChunks(copy) => vec![CacheScope::Key(copy.put.bucket, &copy.put.key)],
             Self::RenameObject { bucket, source_key, key, .. } => {
                 vec![CacheScope::Key(*bucket, source_key), CacheScope::Key(*bucket, key)]

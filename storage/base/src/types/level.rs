@@ -29,8 +29,10 @@ impl ClusterLevel {
     /// Multipart uploads that keep a write condition, voters that lack the space to catch up, and lists of the chunks
     /// that a restore awaits.
     pub const V7: Self = Self(7);
+    /// Replacing the content of a version, and the mark of an imported ETag that does not follow from the content.
+    pub const V8: Self = Self(8);
     /// The highest level that this binary supports. New clusters start at it.
-    pub const NEWEST: Self = Self::V7;
+    pub const NEWEST: Self = Self::V8;
 
     /// Checks that a cluster at this level may use `feature`, a noun phrase that starts the error message.
     ///

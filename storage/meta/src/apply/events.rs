@@ -167,6 +167,9 @@ impl CommandApplier<'_> {
             (Command::CompleteUpload { bucket, key, .. }, CommandOutcome::Version(record)) => {
                 Some((*bucket, vec![ObjectChange::from_record(key, EventKind::CompleteUpload, record)]))
             }
+            (Command::CompleteImport(import), CommandOutcome::Version(record)) if import.replacement.is_none() => {
+                Some((import.bucket, vec![ObjectChange::from_record(&import.key, EventKind::CompleteUpload, record)]))
+            }
             (Command::RenameObject { bucket, source_key, key, .. }, CommandOutcome::Version(record)) => {
                 let source_removal =
                     ObjectChange { key: source_key, kind: EventKind::Delete, object: None, version: None };
@@ -200,7 +203,9 @@ impl CommandApplier<'_> {
                         | VersionLabel::Annotations
                         | VersionLabel::Replication
                         | VersionLabel::Lineage
-                        | VersionLabel::Condition,
+                        | VersionLabel::Condition
+                        | VersionLabel::Replaces
+                        | VersionLabel::ForeignETag,
                         _,
                     ) => return Ok(None),
                 };

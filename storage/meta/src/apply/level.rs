@@ -94,6 +94,15 @@ mod tests {
     }
 
     #[test]
+    fn a_group_at_level_7_rejects_the_commands_of_level_8() {
+        let mut rig = GroupRig::with_bucket();
+        rig.apply_command(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
+        for command in cairn_storage_testing::level8::commands() {
+            assert_eq!(rig.apply_command(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
+        }
+    }
+
+    #[test]
     fn a_group_at_level_5_rejects_the_commands_of_level_6() {
         let mut rig = GroupRig::with_bucket();
         rig.apply_command(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();

@@ -13,6 +13,7 @@ mod feeds;
 mod garbage;
 mod history;
 mod identities;
+mod imports;
 mod ledger;
 mod level;
 mod lineage;
@@ -322,9 +323,12 @@ impl<'a> CommandApplier<'a> {
                     etag: *etag,
                     checksum: checksum.as_ref(),
                     request_digest: *request_digest,
+                    has_foreign_etag: false,
+                    replacement: None,
                 };
                 self.complete_upload(ObjectRef::new(*bucket, key), condition, complete)
             }
+            Command::CompleteImport(import) => self.complete_import(import),
             Command::AbortUpload { bucket, key, upload } => self.abort_upload(ObjectRef::new(*bucket, key), *upload),
             Command::CollectGarbage { limit, grace_ms } => self.run_gc_and_upkeep_step(*limit, *grace_ms),
             Command::QueueRepair { hashes, known } => self.queue_repairs(hashes, known),

@@ -1,7 +1,9 @@
 //! Multipart upload commands. Parts stay where they were written: Complete creates a manifest of their manifests, which
 //! takes over the references to them.
 
-use cairn_storage_api::meta::command::{CommandOutcome, CompletedPartRef, NewBody, Rejection, WriteCondition};
+use cairn_storage_api::meta::command::{
+    CommandOutcome, CompletedPartRef, NewBody, Rejection, ReplacementKind, WriteCondition,
+};
 use cairn_storage_api::meta::record::{
     Checksum, ChecksumAlgorithm, ChecksumKind, CompletedUpload, ETag, ObjectAttributes, PartRecord, StoredBody,
     UploadRecord, UsageAmount, VersionLabel, VersionRecord,
@@ -31,7 +33,7 @@ pub(super) struct PutPartArgs<'a> {
     pub body: &'a NewBody,
 }
 
-/// The arguments of `Command::CompleteUpload`.
+/// The arguments of `Command::CompleteUpload` and `Command::CompleteImport`.
 pub(super) struct CompleteUploadArgs<'a> {
     pub upload: UploadId,
     pub parts: &'a [CompletedPartRef],
@@ -40,6 +42,8 @@ pub(super) struct CompleteUploadArgs<'a> {
     pub etag: ETag,
     pub checksum: Option<&'a Checksum>,
     pub request_digest: [u8; 32],
+    pub has_foreign_etag: bool,
+    pub replacement: Option<ReplacementKind>,
 }
 
 impl CommandApplier<'_> {
@@ -121,13 +125,18 @@ impl CommandApplier<'_> {
         })?;
         self.check_body(body, size)?;
         self.require_live_bucket(object.bucket)?;
-        self.require_open_upload(object, upload)?;
+        let initiated_ms = self.require_open_upload(object, upload)?;
         self.check_chunks_recently_touched(body)?;
 
         let db_key = self.keys.part(upload, number);
         let old: Option<PartRecord> = self.overlay.load(&db_key)?;
         let old_size = old.as_ref().map_or(0, |old| old.size);
-        self.check_quota_for_byte_change(object.bucket, size, old_size)?;
+        // A replacement takes the place of as many bytes, so a full quota does not block its parts.
+        if let Err(failure) = self.check_quota_for_byte_change(object.bucket, size, old_size)
+            && self.load_upload_record(object, initiated_ms, upload)?.attributes.label(VersionLabel::Replaces).is_none()
+        {
+            return Err(failure);
+        }
         if let Some(old) = old {
             self.release_body(&old.body)?;
         }
@@ -159,10 +168,13 @@ impl CommandApplier<'_> {
         let old = self.load_current_head(object)?;
         let current_etag = old.as_ref().map(|old| &old.etag);
         condition.check(current_etag)?;
-        WriteCondition::from_upload_attributes(&self.load_upload_record(object, initiated_ms, upload)?.attributes)?
-            .check(current_etag)?;
+        let attributes = self.load_upload_record(object, initiated_ms, upload)?.attributes;
+        WriteCondition::from_upload_attributes(&attributes)?.check(current_etag)?;
+        let replaced = self.load_replaceable_version(object, &attributes, &complete)?;
         let parts_bytes = unlisted.iter().fold(size, |sum, part| sum.saturating_add(part.size));
-        self.check_quota_for_version(object, versioning, old.as_ref(), size, parts_bytes)?;
+        if replaced.is_none() {
+            self.check_quota_for_version(object, versioning, old.as_ref(), size, parts_bytes)?;
+        }
 
         self.adjust_usage(object, subtract_saturating, UsageAmount::from_bytes(parts_bytes))?;
         for part in &unlisted {
@@ -175,6 +187,9 @@ impl CommandApplier<'_> {
         let mut record = self.remove_upload_records(object, initiated_ms, upload)?;
         record.attributes.set_label(VersionLabel::Initiator, None);
         record.attributes.set_label(VersionLabel::Condition, None);
+        if complete.has_foreign_etag {
+            record.attributes.set_label(VersionLabel::ForeignETag, Some(bytes::Bytes::new()));
+        }
         self.apply_default_retention(object.bucket, &mut record.attributes)?;
         self.write_parts_manifest(manifest, size, &entries)?;
         let content = NewVersionFields {
@@ -184,7 +199,10 @@ impl CommandApplier<'_> {
             owner: record.owner,
             attributes: record.attributes,
         };
-        let new_version = self.add_version(object, versioning, content, StoredBody::Manifest(manifest), old)?;
+        let new_version = match replaced {
+            Some(replaced) => self.replace_content(object, replaced, content, StoredBody::Manifest(manifest))?,
+            None => self.add_version(object, versioning, content, StoredBody::Manifest(manifest), old)?,
+        };
         let completed = CompletedUpload {
             id: upload,
             key: object.key.to_owned(),

@@ -3,6 +3,7 @@
 
 mod copies;
 mod history;
+mod imports;
 mod quota;
 mod undelete;
 
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
     Command, CommandEnvelope, CommandOutcome, DeleteOutcome, DeleteTarget, LockChange, NewBody, Rejection,
-    RenameOverwrite, WriteCondition,
+    RenameOverwrite, ReplacedVersion, WriteCondition,
 };
 use cairn_storage_api::meta::record::{
     BucketRecord, BucketSetting, ETag, ObjectAttributes, PartRecord, Quota, StoredBody, VersionLabel, VersionLock,
@@ -31,6 +32,7 @@ pub(crate) struct ModelContent {
 #[derive(Debug, Clone)]
 pub(crate) struct ModelUpload {
     pub parts: BTreeMap<u16, (PartRecord, ModelContent)>,
+    pub replaces: Option<ReplacedVersion>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -340,13 +342,14 @@ impl ReferenceModel {
                 record.attributes.set_label(VersionLabel::Lock, lock.encode());
                 Ok(CommandOutcome::Done)
             }
-            Command::CreateUploadBy { bucket, key, upload, most, .. } => {
+            Command::CreateUploadBy { bucket, key, upload, attributes, most, .. } => {
                 self.require_live_bucket(bucket)?;
                 let open = self.uploads.keys().filter(|(upload_bucket, ..)| *upload_bucket == bucket).count();
                 if most > 0 && open >= most as usize {
                     return Err(Rejection::LimitExceeded);
                 }
-                self.uploads.insert((bucket, key, upload), ModelUpload { parts: BTreeMap::new() });
+                let replaces = ReplacedVersion::from_upload_attributes(&attributes);
+                self.uploads.insert((bucket, key, upload), ModelUpload { parts: BTreeMap::new(), replaces });
                 Ok(CommandOutcome::Done)
             }
             Command::PutPart { bucket, key, upload, number, id, size, md5, checksum, body } => {
@@ -454,6 +457,7 @@ impl ReferenceModel {
                 Ok(CommandOutcome::Done)
             }
             Command::CopyChunks(command) => self.copy_chunks(log_position, *command),
+            Command::CompleteImport(import) => self.replace_content(*import),
             Command::StorePart(command) => self.store_part(log_position, *command),
             Command::History(command) => self.apply_history_command(log_position, *command),
             other => panic!("{other:?}"),

@@ -15,6 +15,8 @@ use crate::testing::{START_MS, chunked_body, create_bucket_command, dump_records
 mod copies_tests;
 #[path = "history_test.rs"]
 mod history_tests;
+#[path = "imports_test.rs"]
+mod imports_tests;
 #[path = "quota_test.rs"]
 mod quota_tests;
 #[path = "steps_test.rs"]

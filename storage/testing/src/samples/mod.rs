@@ -4,6 +4,7 @@
 pub mod level4;
 pub mod level5;
 pub mod level6;
+pub mod level8;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
@@ -411,7 +412,7 @@ pub fn envelopes() -> Vec<CommandEnvelope> {
         judged: vec![(BucketId(1), 300)],
         author: Some(Box::new(author())),
     };
-    let levels = [commands(), level4::commands(), level5::commands(), level6::commands()];
+    let levels = [commands(), level4::commands(), level5::commands(), level6::commands(), level8::commands()];
     levels.into_iter().flatten().map(envelope).collect()
 }
 

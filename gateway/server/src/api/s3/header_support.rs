@@ -170,6 +170,7 @@ fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
         }
         lineage::IMPORT_ETAG_HEADER => matches!(operation, O::PutObject | O::CompleteMultipartUpload),
+        lineage::IMPORT_REPLACES_HEADER => matches!(operation, O::CreateMultipartUpload | O::CompleteMultipartUpload),
         _ if name.starts_with(lineage::IMPORT_HEADER_PREFIX) => false,
         _ if name.starts_with(replica::REPLICA_HEADER_PREFIX) => {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)

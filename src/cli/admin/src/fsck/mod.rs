@@ -1,4 +1,5 @@
-//! `cairn fsck`: checks each disk's metadata, the chunks that the groups refer to, and the pieces on the disks.
+//! `cairn fsck`: checks each disk's metadata, the chunks that the groups refer to, the pieces on the disks, and with
+//! `--verify` the multipart ETags.
 
 mod results;
 mod retry;
@@ -9,7 +10,7 @@ use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::fsck::{FsckPageRequest, FsckScheduler};
 use cairn_cli_common::{errln, terminal::print_or_exit};
-use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage};
+use cairn_gateway_admin_types::chunks::{ETagCursor, FindingKind, FsckFinding, FsckPage};
 use cairn_gateway_admin_types::routes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -26,6 +27,8 @@ const CHUNKS_PER_BATCH: usize = 10_000;
 /// Retries of a status with disks that are down, one second apart. A gateway that has just started does not know yet
 /// which disks are up.
 const STATUS_RETRIES: u32 = 3;
+/// The statuses with which a gateway refuses a route that it does not have.
+const UNKNOWN_ROUTE_STATUSES: [StatusCode; 2] = [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED];
 
 /// Checks metadata and chunks against each other. Returns the exit status: 0 if the cluster is clean, 1 if problems
 /// were found, and 2 if the check could not run or had to skip a disk that failed meanwhile.
@@ -93,6 +96,14 @@ async fn run_all_fsck_phases(
     run.begin_phase(FsckPhase::Disks, disks.len());
     run.run_phase(FsckPhase::Disks, FsckScheduler::for_disks(disks), results).await?;
     run.fetch_damaged_objects_into(results).await?;
+    if verify && let Err(error) = run.check_etags(results).await {
+        if results.count_findings(&[FindingKind::DamagedMetadata]) == 0 {
+            let is_too_old = error_status(&error).is_some_and(|status| UNKNOWN_ROUTE_STATUSES.contains(&status));
+            let advice = if is_too_old { " through a gateway of an older release; use an upgraded one" } else { "" };
+            return Err(error.context(format!("cannot check the ETags{advice}")));
+        }
+        results.add_finding(FsckFinding::on_disk(FindingKind::Unchecked, "etags", &error));
+    }
     run.progress_bar.finish_and_clear();
     Ok(())
 }
@@ -175,6 +186,18 @@ impl FsckRun<'_> {
             let send = || self.endpoint.call_with_long_timeout(call.clone()).boxed();
             self.retries.send_with_retries(&send, |check| check.unreachable_copies > Some(0)).await
         })
+    }
+
+    async fn check_etags(&self, results: &mut FsckResults) -> Result<()> {
+        self.progress_bar.set_message("checking ETags");
+        let mut next = Some(ETagCursor::default());
+        while let Some(cursor) = next {
+            let send = || self.endpoint.call_with_long_timeout(routes::fsck_etags(&cursor)).boxed();
+            let mut page = self.retries.send_with_retries(&send, |page| !page.unreadable.is_empty()).await?;
+            next = page.next.take();
+            results.add_etag_page(page);
+        }
+        Ok(())
     }
 
     async fn fetch_damaged_objects_into(&self, results: &mut FsckResults) -> Result<()> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
 use cairn_cli_common::confirm::{format_count, format_count_as};
-use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage};
+use cairn_gateway_admin_types::chunks::{ETagPage, FindingKind, FsckFinding, FsckPage};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -15,6 +15,14 @@ const MAX_PRINTED_FINDINGS: usize = 100;
 const MAX_FINDINGS_PER_KIND: usize = 100_000;
 /// Bytes of JSON to collect before writing them.
 const OUTPUT_BUFFER_LEN: usize = 64 << 10;
+
+const WRONG_ETAG_ADVICE: &str = "\
+Release 0.5.0 imported some multipart objects from MinIO's directories with scrambled content. While MinIO's files exist, \
+run `cairn import repair DIRECTORIES`. Otherwise restore these versions from another copy, or upload them again.
+A version may instead be intact, if its imported ETag never was the MD5 of its parts: MinIO ran with --no-compat, the \
+source was encrypted, or the part sizes were unknown. If you have checked its content, copy it onto itself to give it a \
+new ETag, and delete the old version if the bucket keeps it.
+";
 
 /// Accumulated results of an `fsck` run.
 #[derive(Default, Serialize)]
@@ -39,6 +47,11 @@ pub struct FsckResults {
     /// Whether more objects may be damaged than `damaged` lists, because the search reached a limit or did not finish.
     #[serde(rename = "damaged_unnamed")]
     pub may_have_more_damage: bool,
+    /// The fields of [`ETagPage`], over all pages.
+    matching_etags: u64,
+    wrong_etags: Vec<String>,
+    unreadable_etags: Vec<String>,
+    sealed_etags: u64,
     /// The first error that made the run skip a disk, unless damaged metadata may explain it.
     #[serde(skip)]
     pub disk_error: Option<anyhow::Error>,
@@ -58,6 +71,13 @@ impl FsckResults {
         self.misplaced += page.misplaced.unwrap_or(0);
         page.findings.into_iter().for_each(|finding| self.add_finding(finding));
         self.damaged.extend(page.damaged.into_iter().flatten());
+    }
+
+    pub fn add_etag_page(&mut self, page: ETagPage) {
+        self.matching_etags += page.matching;
+        self.wrong_etags.extend(page.contradicting);
+        self.unreadable_etags.extend(page.unreadable);
+        self.sealed_etags += page.sealed;
     }
 
     pub fn add_finding(&mut self, finding: FsckFinding) {
@@ -90,7 +110,11 @@ impl FsckResults {
     }
 
     pub fn is_clean(&self) -> bool {
-        self.findings.is_empty() && self.unreachable_copies == 0 && self.awaited_chunks == 0
+        self.findings.is_empty()
+            && self.unreachable_copies == 0
+            && self.awaited_chunks == 0
+            && self.wrong_etags.is_empty()
+            && self.unreadable_etags.is_empty()
     }
 
     /// Passes one line of JSON to `write`, in parts. A tree of all findings would need several times their memory.
@@ -125,12 +149,18 @@ impl FsckResults {
         if total > MAX_PRINTED_FINDINGS {
             out += &format!("and {} more\n", total - MAX_PRINTED_FINDINGS);
         }
-        for object in self.damaged.iter().take(MAX_PRINTED_FINDINGS) {
-            out += &format!("damaged: {object}\n");
-        }
-        if self.damaged.len() > MAX_PRINTED_FINDINGS {
-            let more = format_count((self.damaged.len() - MAX_PRINTED_FINDINGS) as u64, "more object");
-            out += &format!("and {more}; use `--json` to list all\n");
+        for (problem, objects) in [
+            ("damaged", &self.damaged),
+            ("contradicts its ETag", &self.wrong_etags),
+            ("cannot be read to check its ETag", &self.unreadable_etags),
+        ] {
+            for object in objects.iter().take(MAX_PRINTED_FINDINGS) {
+                out += &format!("{problem}: {object}\n");
+            }
+            if objects.len() > MAX_PRINTED_FINDINGS {
+                let more = format_count((objects.len() - MAX_PRINTED_FINDINGS) as u64, "more object");
+                out += &format!("and {more}; use `--json` to list all\n");
+            }
         }
         if self.may_have_more_damage {
             out += "More objects may be damaged than could be listed.\n";
@@ -151,6 +181,16 @@ impl FsckResults {
             let chunks = format_count_as(self.awaited_chunks, "chunk has", "chunks have");
             out += &format!("{chunks} yet to be restored from a backup: ");
             out += "run `cairn restore REPOSITORY --chunks`, unless it is running.\n";
+        }
+        if self.sealed_etags > 0 {
+            let etags = format_count_as(self.sealed_etags, "multipart ETag was", "multipart ETags were");
+            out += &format!("{etags} not checked, because of SSE-KMS or SSE-C.\n");
+        }
+        if !self.wrong_etags.is_empty() {
+            out += WRONG_ETAG_ADVICE;
+        }
+        if !self.unreadable_etags.is_empty() {
+            out += "Some ETags were not checked. `cairn status` names missing disks and keys; run the check again.\n";
         }
         for (problem, count) in &self.problems {
             out += &format!("{count} {problem}\n");

@@ -67,6 +67,7 @@ impl Command {
             Self::QueueRepair { hashes, .. } => hashes.len() > MAX_ROWS_WITHOUT_PREFETCH,
             Self::FinishRepair { done } => done.len() > MAX_ROWS_WITHOUT_PREFETCH,
             Self::CompleteUpload { .. }
+            | Self::CompleteImport(_)
             | Self::AbortUpload { .. }
             | Self::SealBucket { .. }
             | Self::PurgeBucket { .. }

@@ -17,6 +17,7 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => ClusterLevel::V1,
+            Self::CompleteImport(_) => ClusterLevel::V8,
             Self::RemoveEvents(_) => ClusterLevel::V7,
             Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) | Self::Pending(_) => ClusterLevel::V6,
             Self::Backup(command) => command.required_level(),
@@ -74,6 +75,7 @@ impl VersionLabel {
     /// The lowest cluster level at which the label may be sent or stored.
     pub fn required_level(self) -> ClusterLevel {
         match self {
+            Self::Replaces | Self::ForeignETag => ClusterLevel::V8,
             Self::Condition => ClusterLevel::V7,
             Self::Lineage => ClusterLevel::V5,
             Self::Replication => ClusterLevel::V4,

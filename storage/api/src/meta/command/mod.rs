@@ -4,6 +4,7 @@ mod annotation;
 mod body;
 mod cost;
 mod events;
+mod import;
 mod level;
 mod rejection;
 mod root;
@@ -20,12 +21,14 @@ pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
 pub use self::body::NewBody;
 pub use self::cost::{MAX_PROPOSED_DELETES, PREFETCH_TIMEOUT};
 pub use self::events::RemoveEvents;
+pub use self::import::{CompleteImport, ReplacementKind};
 pub use self::rejection::Rejection;
 pub use self::root::{AuthorizedEntity, NewEntity, PolicyHolderName, ResealedSecret, RootCommand};
 pub use self::sharing::{CopyChunks, SharedChunks, StorePart};
 use super::backup::BackupCommand;
 use super::garbage::GarbageCommand;
 use super::history::{HistoryCommand, HistoryOutcome};
+pub use super::label::ReplacedVersion;
 use super::lifecycle::LifecycleBookmark;
 use super::record::{
     BucketRecord, BucketSetting, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, EventAuthor,
@@ -436,6 +439,7 @@ pub enum Command {
     StorePart(Box<StorePart>),
     Pending(super::pending::PendingCommand),
     RemoveEvents(Box<RemoveEvents>),
+    CompleteImport(Box<CompleteImport>),
 }
 
 /// Which object a rename may overwrite at the destination key.
@@ -487,6 +491,7 @@ impl Command {
             | Self::CopyChunks(_)
             | Self::StorePart(_)
             | Self::Listen { .. }
+            | Self::CompleteImport(_)
             | Self::CompleteUpload { .. } => true,
             // A deny policy must be settable on a full disk. The space that settings take is bounded by the number of
             // buckets, which cannot grow while disks are full, and such a small command costs the log no more than a

@@ -152,6 +152,10 @@ pub enum VersionLabel {
     /// The `WriteCondition` that an upload was created with, which its completion must meet. Never set on a version.
     /// Needs cluster level 7.
     Condition,
+    /// The `ReplacedVersion` whose content an upload replaces. Never set on a version. Needs cluster level 8.
+    Replaces,
+    /// Present, and empty, if an import kept an ETag that does not follow from the parts. Needs cluster level 8.
+    ForeignETag,
 }
 
 /// The maximum total size of a version's labels, in bytes. The gateway defines their contents.

@@ -103,12 +103,17 @@ impl CommandApplier<'_> {
         }
 
         record.attributes.labels.retain(|(label, _)| match label {
-            VersionLabel::Lock | VersionLabel::Replication | VersionLabel::Lineage | VersionLabel::Condition => false,
+            VersionLabel::Lock
+            | VersionLabel::Replication
+            | VersionLabel::Lineage
+            | VersionLabel::Condition
+            | VersionLabel::Replaces => false,
             VersionLabel::Acl => !target.is_fork,
             VersionLabel::Tags
             | VersionLabel::Initiator
             | VersionLabel::Encryption
             | VersionLabel::StorageClass
+            | VersionLabel::ForeignETag
             | VersionLabel::Annotations => true,
         });
         if target.is_fork {

@@ -52,6 +52,9 @@ fn count_deletes_and_writes(command: &Command) -> Option<ChangeCounts> {
         | Command::AppendObject { bucket, .. }
         | Command::SetLabel { bucket, label: VersionLabel::Tags | VersionLabel::Acl, .. }
         | Command::RenameObject { bucket, .. } => ChangeCounts { bucket: *bucket, deletes: 0, writes: 1 },
+        Command::CompleteImport(import) if import.replacement.is_none() => {
+            ChangeCounts { bucket: import.bucket, deletes: 0, writes: 1 }
+        }
         Command::PutAnnotated(put) => ChangeCounts { bucket: put.bucket, deletes: 0, writes: 1 },
         Command::CopyChunks(copy) => ChangeCounts { bucket: copy.put.bucket, deletes: 0, writes: 1 },
         Command::SetAnnotation(set) => ChangeCounts { bucket: set.bucket, deletes: 0, writes: 1 },

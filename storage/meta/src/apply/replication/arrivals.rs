@@ -41,7 +41,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         self.require_committed_level(command.required_level())?;
         if let (_, VersionPosition::Present(record)) = self.validate_and_position_arrival(object, replica, arrival)? {
-            if let Command::CompleteUpload { upload, .. } = command {
+            if let Some(upload) = command.completed_upload() {
                 self.abort_upload(object, *upload)?;
             }
             return Ok(CommandOutcome::AlreadyReplicated(Some(record.version)));

@@ -52,6 +52,11 @@ impl CommandApplier<'_> {
                 let attributes = self.load_upload_attributes(ObjectRef::new(*bucket, key), *upload)?;
                 self.write_version_and_queue_or_mark(command, ObjectRef::new(*bucket, key), &attributes)
             }
+            Command::CompleteImport(import) if import.replacement.is_none() => {
+                let object = ObjectRef::new(import.bucket, &import.key);
+                let attributes = self.load_upload_attributes(object, import.upload)?;
+                self.write_version_and_queue_or_mark(command, object, &attributes)
+            }
             Command::PutObjectV1 { bucket, key, .. }
             | Command::CopyObjectV1 { bucket, key, .. }
             | Command::CopyObject { bucket, key, .. } => self.write_version_and_queue_or_mark(

@@ -58,7 +58,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         self.require_committed_level(command.required_level())?;
         if let Some(outcome) = self.outcome_if_replica_not_newer(object, replica)? {
-            if let Command::CompleteUpload { upload, .. } = command {
+            if let Some(upload) = command.completed_upload() {
                 self.abort_upload(object, *upload)?;
             }
             return Ok(outcome);
