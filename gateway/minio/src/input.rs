@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use cairn_gateway_core::gate::AdminReach;
-use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::identity::{CallerIdentity, is_usable_access_key};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::RequestParams;
 use cairn_storage_api::meta::query::UserTable;
@@ -123,12 +123,12 @@ pub(super) fn status_name(is_disabled: bool) -> &'static str {
     if is_disabled { "disabled" } else { "enabled" }
 }
 
-/// Validates an access key chosen by a client. It must be usable in a header without escaping.
+/// Validates an access key chosen by a client. With a slash, the paths of Cairn's admin API could not name it.
 pub(super) fn validate_access_key(access_key: &str) -> Result<&str, S3Error> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);
-    if !(3..=MAX_IDENTITY_NAME_LEN).contains(&access_key.len()) || !access_key.bytes().all(allowed) {
+    if access_key.len() < 3 || access_key.contains('/') || !is_usable_access_key(access_key) {
         return Err(minio_invalid_argument(
-            "An access key must consist of 3 to 128 letters, digits and -_.@+= characters.",
+            "An access key must have 3 to 128 bytes, no slash, no control characters and no space at either end, and \
+             must not begin with \"no key: \".",
         ));
     }
     Ok(access_key)

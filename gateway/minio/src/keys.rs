@@ -267,10 +267,8 @@ fn parse_expiration(text: &str) -> Result<Option<UnixMillis>, S3Error> {
 
 /// Validates a service account's name and description, and encodes them as one string: `NAME: DESCRIPTION`.
 fn join_name_and_description(name: &str, description: &str) -> Result<String, S3Error> {
-    if !name.is_empty() && !is_valid_name(name) {
-        return Err(minio_invalid_argument(
-            "A name must consist of 1 to 32 letters, digits, - and _, and begin with a letter.",
-        ));
+    if !is_valid_name(name) {
+        return Err(minio_invalid_argument("A name can have at most 32 bytes, and no colon before a space."));
     }
     let text = match name.is_empty() && split_name_and_description(description).1 == description {
         true => description.to_owned(),
@@ -287,14 +285,11 @@ fn join_name_and_description(name: &str, description: &str) -> Result<String, S3
 
 /// Splits a stored description into the service account's name and description. The inverse of [`join_name_and_description`].
 fn split_name_and_description(text: &str) -> (&str, &str) {
-    text.split_once(": ").filter(|(name, _)| name.is_empty() || is_valid_name(name)).unwrap_or(("", text))
+    text.split_once(": ").filter(|(name, _)| is_valid_name(name)).unwrap_or(("", text))
 }
 
 fn is_valid_name(name: &str) -> bool {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    name.len() <= MAX_NAME_LEN
-        && name.starts_with(|first: char| first.is_ascii_alphabetic())
-        && name.bytes().all(allowed)
+    name.len() <= MAX_NAME_LEN && !name.contains(": ")
 }
 
 #[cfg(test)]
@@ -346,7 +341,7 @@ mod tests {
 
     #[test]
     fn name_and_description_round_trip() {
-        for name in ["", "backup", "a-b_1"] {
+        for name in ["", "backup", "Nightly backup", "1ü:"] {
             for description in ["", "nightly", "backup: nightly", ": x", "a b: c", "x:", ": : y"] {
                 let text = join_name_and_description(name, description).unwrap();
                 assert_eq!(split_name_and_description(&text), (name, description), "{text:?}");
@@ -357,7 +352,7 @@ mod tests {
             "for the backup",
             "as the admin API has it"
         );
-        for name in ["1a", "a b", "a:", &"x".repeat(33)] {
+        for name in ["a: b", "a\nb", &"x".repeat(33)] {
             assert!(join_name_and_description(name, "").is_err(), "{name}");
         }
         assert!(

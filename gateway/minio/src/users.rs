@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_gateway_admin_types::identities::NewUser;
-use cairn_gateway_core::identity::new_policy_only_id;
-use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
+use cairn_gateway_core::identity::new_user::new_minio_user;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::RootCommand;
@@ -46,8 +44,7 @@ pub(super) fn plan_add_or_update_user(input: &MinioCallInput<'_>) -> Result<Mini
         Ok(_) if disabled => vec![set_status, RootCommand::SetSecret { access_key, secret_key }],
         Ok(_) => vec![RootCommand::SetSecret { access_key, secret_key }, set_status],
         Err(_) => {
-            let user = new_user_with_random_keys(NewUser { name: access_key.clone(), ..NewUser::default() })?;
-            let user = UserRecord { id: new_policy_only_id(), access_key: access_key.clone(), ..user };
+            let user = new_minio_user(name)?;
             match disabled {
                 true => {
                     vec![RootCommand::AddUser { user }, set_status, RootCommand::SetSecret { access_key, secret_key }]

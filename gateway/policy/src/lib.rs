@@ -30,6 +30,7 @@ mod json;
 mod kind;
 mod kms;
 pub mod minio;
+pub mod names;
 mod network;
 mod parse;
 mod pattern;

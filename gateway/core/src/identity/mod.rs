@@ -10,12 +10,12 @@ use std::sync::{Arc, LazyLock};
 
 use cairn_gateway_policy::{self as policy, Principal};
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{EntityDetails, UserRecord};
+use cairn_storage_api::meta::record::{EntityDetails, IamEntityKind, UserRecord};
 use cairn_storage_base::types::UserId;
 
-pub use self::arn::{built_in_policy_arn, entity_arn};
+pub use self::arn::{built_in_policy_arn, entity_arn, user_name_in_arn};
 pub use self::rights::{CachedRole, IdentityPolicies, PolicyLibrary};
-pub use self::signer::SignerCredentials;
+pub use self::signer::{SignerCredentials, is_usable_access_key};
 
 /// The id of the cluster's single account, which all users belong to. It appears in ARNs. Every cluster uses the same
 /// id, so that policies are portable between clusters.
@@ -25,8 +25,9 @@ pub const ACCOUNT_ID: &str = "000000000000";
 const ANONYMOUS_ID: UserId =
     UserId([0x65, 0xa0, 0x11, 0xa2, 0x9c, 0xdf, 0x8e, 0xc5, 0x33, 0xec, 0x3d, 0x1c, 0xca, 0xae, 0x92, 0x1c]);
 
-/// Prefix of the placeholder access key (followed by the user id) in the record of a user created through IAM. It
-/// contains spaces, so no request can use it as an access key. The placeholder's secret is random and never disclosed.
+/// Prefix of the placeholder access key (followed by the user id) in the record of a user created through IAM, and
+/// of the names under which callers without a key are rate-limited. No request can use such an access key. The
+/// placeholder's secret is random and never disclosed.
 pub const PLACEHOLDER_KEY_PREFIX: &str = "no key: ";
 
 /// Prefix of the placeholder access key of a user who, as in AWS, needs a policy to create and list buckets. Starts
@@ -143,7 +144,7 @@ impl CallerIdentity {
     /// has no policies.
     pub fn for_simulation(arn: &str) -> Self {
         let id = UserId(rand::random());
-        let name = arn.rsplit('/').next().unwrap_or_default().to_owned();
+        let name = user_name_in_arn(arn).into_owned();
         let arn = arn.to_owned();
         let canonical_id = id.to_string();
         Self { id, owner: id, name, kind: CallerKind::User, arn, canonical_id, ..Self::clone(&Self::anonymous()) }
@@ -309,7 +310,7 @@ impl CallerIdentity {
     pub fn from_user(user: &UserRecord, details: &EntityDetails) -> Self {
         let (kind, arn) = match user.root {
             true => (CallerKind::Root, format!("arn:aws:iam::{ACCOUNT_ID}:root")),
-            false => (CallerKind::User, format!("arn:aws:iam::{ACCOUNT_ID}:user{}{}", details.path, user.name)),
+            false => (CallerKind::User, entity_arn(IamEntityKind::User, &details.path, &user.name)),
         };
         Self {
             id: user.id,

@@ -1,40 +1,21 @@
 //! The rules for the names and paths of IAM groups, roles and policies.
 
+use cairn_gateway_policy::names::{escape_entity_name, is_valid_entity_name};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::MAX_IAM_PATH_LEN;
 
-/// The maximum length of a policy or IAM group name, in bytes, as in IAM.
-const MAX_NAME_LEN: usize = 128;
-
 /// Validates the name of a new entity.
 pub fn validate_entity_name(name: &str) -> Result<String, S3Error> {
-    if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed_in_name) {
+    if !is_valid_entity_name(name) {
         let message = "A name must consist of 1 to 128 letters, digits and +=,.@_- characters.";
         return Err(S3Error::with_message(Code::InvalidArgument, message));
     }
     Ok(name.to_owned())
 }
 
-fn is_allowed_in_name(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"+=,.@_-".contains(&byte)
-}
-
-/// Returns the name of the policy that a group of an LDAP directory or identity provider selects.
-///
-/// A space becomes `+`, and any other byte that a name cannot contain becomes `=` and two hexadecimal digits. Replacing
-/// them all with `-` would give groups with non-Latin names the same policy, and give groups existing policies.
-pub fn policy_name_for_group(group: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b' ' => "+".to_owned(),
-        byte if is_allowed_in_name(byte) => char::from(byte).to_string(),
-        byte => format!("={byte:02X}"),
-    };
-    group.bytes().map(escape).collect()
-}
-
 /// Validates the name of a new policy. If it could be the name of a group, the error names that group's policy.
 pub fn validate_policy_name(name: &str) -> Result<String, S3Error> {
-    validate_entity_name(name).map_err(|error| match validate_entity_name(&policy_name_for_group(name)) {
+    validate_entity_name(name).map_err(|error| match validate_entity_name(&escape_entity_name(name)) {
         Ok(escaped) => {
             let hint = format!("For an LDAP or OpenID Connect group of this name, name the policy {escaped}.");
             S3Error::with_message(error.code, format!("{} {hint}", error.message()))

@@ -6,7 +6,7 @@ use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_base::types::{UserId, now_ms};
 use rand::Rng;
 
-use super::new_policy_only_id;
+use super::{is_usable_access_key, new_policy_only_id};
 
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_LEN: usize = 64;
@@ -27,6 +27,18 @@ pub fn new_user_with_random_keys(request: NewUser) -> Result<UserRecord, S3Error
     }
     let (access_key, secret_key) = generate_key_pair();
     let id = if request.needs_policy { new_policy_only_id() } else { UserId::random() };
+    Ok(UserRecord { id, name, display_name, access_key, secret_key, root: false, created_ms: now_ms() })
+}
+
+/// Builds a user as MinIO has them: its name is its access key, and it has only the rights that policies give. Its
+/// secret is random. Returns `InvalidArgument` if the name cannot be an access key.
+pub fn new_minio_user(name: &str) -> Result<UserRecord, S3Error> {
+    if name.is_empty() || !is_usable_access_key(name) {
+        return Err(S3Error::with_message(Code::InvalidArgument, "The user name cannot be an access key."));
+    }
+    let [name, display_name, access_key] = [name; 3].map(str::to_owned);
+    let (_, secret_key) = generate_key_pair();
+    let id = new_policy_only_id();
     Ok(UserRecord { id, name, display_name, access_key, secret_key, root: false, created_ms: now_ms() })
 }
 

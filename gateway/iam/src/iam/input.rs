@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use cairn_gateway_core::identity::{ACCOUNT_ID, CallerIdentity, PolicyLibrary, built_in_policy_arn, entity_arn};
+use cairn_gateway_core::identity::{
+    ACCOUNT_ID, CallerIdentity, PolicyLibrary, built_in_policy_arn, entity_arn, user_name_in_arn,
+};
 use cairn_gateway_federation::oidc::OidcSettings;
 use cairn_gateway_policy::builtin;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -175,7 +177,8 @@ impl<'a> IamCallInput<'a> {
 
     /// Returns the user name from the request's `PolicySourceArn` parameter, and the full ARN.
     pub fn source_user_and_arn(&self) -> Result<(&'a str, &'a str), S3Error> {
-        self.parse_arn_param("PolicySourceArn", "user")
+        let (encoded, arn) = self.parse_arn_param("PolicySourceArn", "user")?;
+        Ok((self.stored_name(IamEntityKind::User, &user_name_in_arn(arn)).unwrap_or(encoded), arn))
     }
 
     /// Returns the name that follows the path in an ARN of the given kind, and the full ARN.

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use cairn_gateway_core::claims::unknown_key_fact_if_unused;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::names::policy_name_for_group;
 use cairn_gateway_core::rates::{RateLimitKey, RequestRateLimiter};
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_federation::ldap::{DirectoryUser, LOGIN_TIMEOUT, LdapLoginError, directory_error_at};
+use cairn_gateway_policy::names::escape_entity_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::origin::{ClientOrigin, client_limit_key};
 use cairn_gateway_protocol::params::RequestParams;
@@ -92,7 +92,7 @@ pub(super) async fn log_in_and_create_ldap_session(
         );
         return Err(S3Error::with_message(Code::AccessDenied, message));
     }
-    let names: Vec<_> = groups.iter().map(|group| policy_name_for_group(group)).collect();
+    let names: Vec<_> = groups.iter().map(|group| escape_entity_name(group)).collect();
     let (rights, policies) = gateway.users().resolve_named_policies(&names).await?;
     if policies.is_empty() || policies.len() > MAX_POLICIES {
         let message = format!("{dn} must be in 1 to {MAX_POLICIES} LDAP groups that have the name of a policy.");

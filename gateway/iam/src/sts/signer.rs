@@ -160,11 +160,10 @@ pub(super) async fn resolve_session_identity(
     let users = gateway.users();
     let issuer_key = match &session.by {
         SessionIssuer::Key { access_key, .. } => access_key.clone(),
-        // These cannot collide with access keys, which contain no spaces.
         SessionIssuer::Provider { .. } | SessionIssuer::IamProvider { .. } => match &session.acts {
             SessionIdentity::User | SessionIdentity::Federated { .. } => String::new(),
-            SessionIdentity::Role { id, .. } => format!("role {id}"),
-            SessionIdentity::Subject { name, .. } => format!("subject {name}"),
+            SessionIdentity::Role { id, .. } => format!("{}role {id}", identity::PLACEHOLDER_KEY_PREFIX),
+            SessionIdentity::Subject { name, .. } => format!("{}subject {name}", identity::PLACEHOLDER_KEY_PREFIX),
         },
     };
     let session_context = identity::CallerSession { by: issuer_key, facts, ..identity::CallerSession::default() };

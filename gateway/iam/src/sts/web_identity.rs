@@ -8,9 +8,10 @@ use std::sync::Arc;
 use cairn_gateway_core::claims::{ClaimProblem, claims_to_condition_keys, withheld_claims};
 use cairn_gateway_core::gate::authorize_assume_role;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{self, names::policy_name_for_group};
+use cairn_gateway_core::identity;
 use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_federation::oidc::{OidcClient, TokenClaims, claim_strings};
+use cairn_gateway_policy::names::escape_entity_name;
 use cairn_gateway_policy::{Policy, Principal};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::RequestParams;
@@ -170,7 +171,7 @@ async fn resolve_claimed_policies(
     let claimed_names = claimed_names.map(str::trim).filter(|name| !name.is_empty());
     // The token's length limits the number of names. Names that match no policy are ignored, because the claim may be a
     // list of groups.
-    let mut claimed_names: Vec<String> = claimed_names.map(policy_name_for_group).collect();
+    let mut claimed_names: Vec<String> = claimed_names.map(escape_entity_name).collect();
     claimed_names.sort_unstable();
     claimed_names.dedup();
     let (rights, existing_names) = gateway.users().resolve_named_policies(&claimed_names).await?;

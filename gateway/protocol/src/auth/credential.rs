@@ -1,9 +1,31 @@
 //! Parses and checks the credential of a version 4 signature: its access key and its scope.
 
+use http::{HeaderMap, header};
+
 use super::SignatureRules;
 use super::date::{self, SigningTime};
 use super::error::{AuthError, BAD_CREDENTIAL_PREFIX, SignatureLocation};
 use super::signature::{CredentialScope, SCOPE_TERMINATOR};
+
+const SEPARATORS: [char; 3] = [' ', '\t', ','];
+
+/// Splits an `Authorization` header at spaces and commas, except those in the access key, where MinIO allows them.
+pub(super) fn split_authorization(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        rest = rest.trim_start_matches(SEPARATORS);
+        let terminator = rest.starts_with("Credential=").then(|| rest.find(SCOPE_TERMINATOR)).flatten().unwrap_or(0);
+        let component;
+        (component, rest) =
+            rest.split_at(rest[terminator..].find(SEPARATORS).map_or(rest.len(), |len| terminator + len));
+        Some(component).filter(|component| !component.is_empty())
+    })
+}
+
+/// Returns the unverified `KEY/DATE/REGION/SERVICE/aws4_request` of a request's `Authorization` header.
+pub fn claimed_credential(headers: &HeaderMap) -> Option<&str> {
+    let authorization = str::from_utf8(headers.get(header::AUTHORIZATION)?.as_bytes()).ok()?;
+    split_authorization(authorization).find_map(|component| component.strip_prefix("Credential="))
+}
 
 /// Parses `KEY/20130524/us-east-1/s3/aws4_request`. The access key may itself contain slashes.
 pub(super) fn parse_credential(

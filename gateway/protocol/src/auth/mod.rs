@@ -31,6 +31,7 @@ mod version2;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use chunked::target as chunked_target;
 pub use chunked::{AwsChunkedDecoder, ChunkedPayload};
+pub use credential::claimed_credential;
 pub use error::{AuthError, SignatureLocation, SignatureMismatch};
 pub use post::{FormSignatureError, SignedForm};
 pub use signature::{SigningKeyCache, derive_signing_key};

@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq;
 use super::canonical::{CanonicalRequest, CanonicalVariants};
 use super::chunked::SignatureChain;
 use super::content_sha256::{ContentSha256, content_sha256_text, parse_content_sha256, parse_unchained_payload};
-use super::credential::{check_scope_date, parse_credential};
+use super::credential::{check_scope_date, parse_credential, split_authorization};
 use super::date::SigningTime;
 use super::error::{AuthError, SignatureLocation, SignatureMismatch};
 use super::sign::UNSIGNED_PAYLOAD;
@@ -85,7 +85,8 @@ pub fn parse_and_precheck_auth(
 ) -> Result<ParsedAuth, AuthError> {
     let authorization = match head.headers.get(header::AUTHORIZATION) {
         // S3 treats an empty header as absent.
-        Some(value) => Some(value.to_str().map_err(|_| AuthError::UnknownMechanism)?.trim()).filter(|v| !v.is_empty()),
+        Some(value) => Some(str::from_utf8(value.as_bytes()).map_err(|_| AuthError::UnknownMechanism)?.trim_ascii())
+            .filter(|v| !v.is_empty()),
         None => None,
     };
     let mechanism = query_signature_version(head.raw_query);
@@ -148,7 +149,7 @@ fn parse_header_auth(
         _ => return Err(AuthError::UnknownMechanism),
     }
     let mut claim = SignatureComponents::default();
-    for component in rest.split([' ', '\t', ',']).filter(|component| !component.is_empty()) {
+    for component in split_authorization(rest) {
         let (name, value) = component.split_once('=').unwrap_or((component, ""));
         let slot = match name {
             "Credential" => &mut claim.credential,

@@ -6,7 +6,9 @@ use crate::auth::examples_test::{
     ACCESS_KEY, EMPTY_BODY_SHA256, NOW_MS, SECRET_KEY, V4TestRequest, authorization_header, error_detail,
 };
 use crate::auth::sign::{self, RequestToSign, SigningCredentials};
-use crate::auth::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_and_precheck_auth};
+use crate::auth::{
+    AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, claimed_credential, parse_and_precheck_auth,
+};
 use crate::error::{Code, S3Error};
 
 const MINUTE_MS: u64 = 60_000;
@@ -26,6 +28,16 @@ fn spaces_and_commas_in_the_authorization_may_vary() {
     let get = V4TestRequest::get_object();
     for to in [", ", " ,  ", " ", ",,\t"] {
         assert!(get.clone().replace_authorization(",", to).verify().is_ok(), "{to:?}");
+    }
+}
+
+#[test]
+fn an_access_key_may_contain_separators_and_utf_8() {
+    for key in ["jane doe", "cn=a, dc=b", "a/b Signature=c", "jürgen"] {
+        let get = V4TestRequest::get_object().replace_authorization(ACCESS_KEY, key);
+        assert_eq!(get.parse_signed().unwrap().access_key(), key);
+        assert_eq!(claimed_credential(&get.headers), Some(&*format!("{key}/20130524/us-east-1/s3/aws4_request")));
+        assert!(get.parse_signed().unwrap().verify(SECRET_KEY).is_ok());
     }
 }
 

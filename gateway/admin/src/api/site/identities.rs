@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::identities::{NewUser, SecretKeyText};
 use cairn_gateway_admin_types::site::{KeyCopy, SiteKey, SiteRights, SiteUser, UserCopy};
-use cairn_gateway_core::identity::new_user::new_user_with_random_keys;
+use cairn_gateway_core::identity::new_user::{new_minio_user, new_user_with_random_keys};
 use cairn_gateway_core::identity::{NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_iam::identities::{builtin_policy_text, rename_command, validate_entity_name, validated_policy_text};
 use cairn_gateway_policy::PolicyKind;
@@ -74,11 +74,15 @@ fn new_user_record(name: &str, user: &SiteUser) -> Result<UserRecord, S3Error> {
     let id = user.id.parse().map_err(|_| S3Error::with_message(Code::InvalidArgument, "The user ID is not valid."))?;
     let placeholder = if user.needs_policy { NO_OWN_BUCKETS_KEY_PREFIX } else { PLACEHOLDER_KEY_PREFIX };
     let access_key = user.first_key.clone().unwrap_or_else(|| format!("{placeholder}{id}"));
-    let fresh_record = new_user_with_random_keys(NewUser {
-        name: name.to_owned(),
-        display_name: Some(user.display_name.clone()),
-        ..NewUser::default()
-    })?;
+    let fresh_record = if access_key == name && user.display_name == name {
+        new_minio_user(name)?
+    } else {
+        new_user_with_random_keys(NewUser {
+            name: name.to_owned(),
+            display_name: Some(user.display_name.clone()),
+            ..NewUser::default()
+        })?
+    };
     Ok(UserRecord { id, access_key, ..fresh_record })
 }
 

@@ -220,9 +220,7 @@ pub(super) fn credential_region(headers: &HeaderMap) -> Option<&str> {
 
 /// Returns one component of the credential scope in the `Authorization` header, counted from the end.
 fn credential_scope_part(headers: &HeaderMap, index_from_end: usize) -> Option<&str> {
-    let credential = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str)?.ok()?;
-    let scope = credential.split_once("Credential=")?.1.split([',', ' ']).next()?;
-    scope.rsplit('/').nth(index_from_end)
+    auth::claimed_credential(headers)?.rsplit('/').nth(index_from_end)
 }
 
 /// List-valued headers, which may appear more than once.

@@ -9,7 +9,7 @@ mod faults;
 mod header_support;
 mod post;
 
-use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::identity::{CallerIdentity, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_core::trace::EndlessResponse;
@@ -70,8 +70,8 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
         && let Some(certificate) = certificate::usable_certificate(gateway, head)
     {
         auth.caller = Box::pin(certificate::authenticate_certificate(gateway, certificate, &trail)).await?;
-        // All certificates of a user share one rate limit. No access key contains a space, so this cannot collide.
-        auth.access_key = format!("certificate {}", auth.caller.id);
+        // All certificates of a user share one rate limit.
+        auth.access_key = format!("{PLACEHOLDER_KEY_PREFIX}certificate {}", auth.caller.id);
     }
     exchange.lock_facts().caller = Some(auth.caller.clone());
     authenticate::charge_rate_limit(server, &auth.caller, &auth.access_key, head)?;

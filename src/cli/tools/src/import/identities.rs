@@ -21,7 +21,7 @@ use super::arguments::ImportOptions;
 use super::dry_run::ImportAction;
 use super::export::{
     MinioExportedGroup, MinioExportedServiceAccount, MinioExportedUser, MinioIamExport, MinioPolicyMapping,
-    normalize_policy,
+    normalize_policy, split_names,
 };
 use super::policy::{describe_lost_rights, translate_minio_policy, with_bucket_statements};
 use super::stores::ImportSource;
@@ -161,6 +161,7 @@ pub(super) async fn import(
             }
         }
     }
+    export.adapt_names().into_iter().for_each(|change| counts.record_difference(change, false));
     let export = &export;
     let admin = MinioAdminClient::new(target, options.dry_run);
     let mut importer = IdentityImporter {
@@ -292,12 +293,10 @@ impl IdentityImporter<'_> {
         Ok(outcome)
     }
 
-    /// Returns the target's names for the policies that `mapping` attaches to a user or IAM group. Like MinIO, skips
-    /// policies that do not exist.
+    /// Returns the target's names for the policies that `mapping` attaches to a user or IAM group.
     fn attached_policy_names(&self, mapping: Option<&MinioPolicyMapping>) -> Result<BTreeSet<&str>> {
         let policy_names = split_names(mapping.map_or("", |mapping| &mapping.policy)).into_iter();
         policy_names
-            .filter(|name| self.export.policies.contains_key(*name))
             .map(|name| {
                 self.imported_policies
                     .get(name)
@@ -516,10 +515,6 @@ impl IdentityImporter<'_> {
 /// Returns `KIND NAME` for each name that is `current` but not `desired`.
 fn describe_target_only(kind: &str, current: &BTreeSet<&str>, desired: &BTreeSet<&str>) -> Vec<String> {
     current.difference(desired).map(|name| format!("{kind} {name}")).collect()
-}
-
-fn split_names(list: &str) -> BTreeSet<&str> {
-    list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
 }
 
 /// Parses an RFC 3339 expiry into seconds since 1970. Returns `None` if the access key never expires, which the epoch
