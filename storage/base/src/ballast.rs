@@ -215,7 +215,8 @@ pub fn needs_frugal_opening(directory: &Path, reserve: u64) -> bool {
     free_bytes(directory).is_ok_and(|free| free < reserve / 2 + target_len(reserve))
 }
 
-fn target_len(reserve: u64) -> u64 {
+/// Returns the full length of the ballast on a disk with this reserve, in bytes.
+pub fn target_len(reserve: u64) -> u64 {
     MAX_BALLAST_LEN.min(reserve / 2)
 }
 

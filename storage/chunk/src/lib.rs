@@ -95,6 +95,7 @@ pub use damage::{CopyDamage, LostSegments};
 pub use disk_order::{DiskOrderCursor, DiskOrderStep};
 pub use error::ChunkError;
 pub use file::{FileSystemSpace, SegmentDir, SegmentFile, simulate_segments};
+pub use format::record_len;
 pub use index::{Worklist, WorklistItem};
 pub use rebuild::{index_path, needs_index_rebuild, rebuild_index, rebuild_index_at};
 pub use recover::{ReplayReport, segment_path};

@@ -1,5 +1,6 @@
 //! Measures a deployment, and tells whether it has changed.
 
+use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use xxhash_rust::xxh64::Xxh64;
 use crate::deployment::MinioDisks;
 use crate::drive::Drive;
 use crate::listing::KeyListing;
-use crate::version::{StoredVersion, VersionState};
+use crate::version::{StoredObject, StoredVersion, VersionState};
 
 /// The folder of the objects that hold users, groups and policies.
 pub const IDENTITY_FOLDER: &str = ".minio.sys/config/iam";
@@ -20,16 +21,33 @@ pub const IDENTITY_FOLDER: &str = ".minio.sys/config/iam";
 const MAX_DEPTH: usize = 520;
 
 /// The totals of all buckets.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct DiskSurvey {
     pub keys: u64,
     /// The number of versions, with delete markers.
     pub versions: u64,
     /// The size of the objects, before compression and parity.
     pub bytes: u64,
+    /// The length of the keys and headers of all versions.
+    pub attribute_bytes: u64,
+    /// A histogram of the parts, and of the objects that were uploaded whole.
+    pub body_sizes: BTreeMap<BodySizeClass, BodyTotals>,
     /// Changes with any version, tag, lock, bucket setting or identity. It does not change if MinIO only starts or heals,
     /// or if the files are copied. Servers store it, so it must stay the same in later releases.
     pub fingerprint: u64,
+}
+
+/// Bodies whose lengths agree in their eight highest bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BodySizeClass {
+    pub is_part: bool,
+    min_len: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BodyTotals {
+    pub count: u64,
+    pub bytes: u64,
 }
 
 impl DiskSurvey {
@@ -52,8 +70,9 @@ impl DiskSurvey {
                 survey.keys += 1;
                 survey.versions += versions.len() as u64;
                 for version in &versions {
+                    survey.attribute_bytes += key.len() as u64;
                     if let VersionState::Object(object) = &version.state {
-                        survey.bytes = survey.bytes.saturating_add(object.size());
+                        survey.add_object(object);
                     }
                 }
             }
@@ -66,6 +85,19 @@ impl DiskSurvey {
             }
         }
         Ok(Self { fingerprint: hasher.digest(), ..survey })
+    }
+
+    fn add_object(&mut self, object: &StoredObject) {
+        self.bytes = self.bytes.saturating_add(object.size());
+        self.attribute_bytes +=
+            object.headers().iter().map(|(name, value)| (name.len() + value.len()) as u64).sum::<u64>();
+        let is_part = object.header_text("etag").contains('-');
+        for len in object.part_sizes() {
+            let low_bits = len.max(1).ilog2().saturating_sub(7);
+            let totals =
+                self.body_sizes.entry(BodySizeClass { is_part, min_len: len >> low_bits << low_bits }).or_default();
+            *totals = BodyTotals { count: totals.count + 1, bytes: totals.bytes.saturating_add(len) };
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::meta::load::GroupSize;
 pub const AUTOMATIC_INLINE_LIMIT_BYTES: u64 = 64 << 30;
 /// Under the automatic limit, the inline bodies of all groups may take this fraction of a disk, or of a separate
 /// metadata directory's file system.
-const INLINE_DIVISOR_OF_DISK: u64 = 16;
+pub const INLINE_DIVISOR_OF_DISK: u64 = 16;
 const INLINE_DIVISOR_OF_METADATA_VOLUME: u64 = 4;
 /// A group is large from this size, or from this fraction of a voter's disk.
 const LARGE_GROUP_BYTES: u64 = 1 << 30;

@@ -6,6 +6,7 @@ mod background;
 mod control;
 mod disk;
 mod disk_start;
+mod footprint;
 mod form;
 mod formation;
 mod gauges;
@@ -61,6 +62,7 @@ use futures::future::{BoxFuture, join_all};
 pub use reserve::ReserveRule;
 use state::{NodeContext, NodeState, NodeStateParts};
 
+pub use footprint::{PlannedBodies, PlannedDisk, PlannedObjects, estimate_footprints};
 pub use metadata_dir::{MetadataMove, MetadataMoveKind};
 pub use offline::{OfflineError, rebuild_index};
 pub use options::NodeOptions;
