@@ -32,7 +32,7 @@ pub fn translate_minio_syntax(words: Vec<OsString>) -> Result<Vec<OsString>> {
         // `mc ready` waits, and scripts rely on that.
         return Ok(["cairn", "health", "--wait", "1m"].map(OsString::from).into());
     }
-    let words = remove_compat_flags(words);
+    let words = translate_compat_flags(words);
     let Some(arguments) = minio_arguments(&words) else { return Ok(words) };
     let mut arguments = arguments.to_vec();
     // MinIO accepts its switches before the command too.
@@ -47,13 +47,15 @@ pub fn translate_minio_syntax(words: Vec<OsString>) -> Result<Vec<OsString>> {
     Ok(arguments)
 }
 
-/// Removes `--compat` and `--no-compat` from a `server` command. They select whether MinIO's ETags must be S3's, as
-/// Cairn's are anyway.
-fn remove_compat_flags(mut words: Vec<OsString>) -> Vec<OsString> {
+/// Removes `--compat` from a `server` command, since Cairn's ETags are S3's anyway. Moves `--no-compat`, which an import
+/// needs to know of, behind the command.
+fn translate_compat_flags(mut words: Vec<OsString>) -> Vec<OsString> {
     let command = words.iter().skip(1).find(|word| *word != "minio" && !word.as_encoded_bytes().starts_with(b"-"));
     if command.is_some_and(|command| command == "server") {
         let operands = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
+        let no_compat = words.iter().find(|word| *word == "--no-compat").cloned();
         words.retain(|word| word != "--compat" && word != "--no-compat");
+        words.extend(no_compat);
         words.extend(operands);
     }
     words
@@ -88,7 +90,7 @@ mod tests {
             ("/opt/minio server /data", "cairn server /data"),
             ("cairn minio minio --quiet --json server minio", "cairn server --quiet --json minio"),
             ("minio --compat server /data", "cairn server /data"),
-            ("cairn server --no-compat -- --compat", "cairn server -- --compat"),
+            ("cairn --no-compat server -- --compat", "cairn server --no-compat -- --compat"),
             ("cairn ls --compat server", "cairn ls --compat server"),
             ("minio --version", "cairn --version"),
             ("cairn import minio URL", "cairn import minio URL"),

@@ -44,6 +44,8 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Import two buckets from another S3 store", "cairn import s3 https://old.example.com photos logs"),
     ("Import all buckets, users and policies from MinIO", "cairn import minio https://old.example.com"),
     ("Import the drives of a stopped MinIO", "cairn import minio '/data{1...4}'"),
+    ("Check whether MinIO's files can be deleted", "cairn import verify '/data{1...4}'"),
+    ("Correct what an earlier import stored wrongly", "cairn import repair '/data{1...4}'"),
     ("Take a snapshot", "cairn snapshot create photos before-cleanup"),
     ("Keep the state of an hour ago, from the history window", "cairn snapshot create photos good --at '1 hour ago'"),
     ("List the snapshots of a bucket", "cairn snapshot list photos"),

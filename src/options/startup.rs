@@ -36,6 +36,20 @@ pub struct StartupArgs {
     #[arg(long, env = "CAIRN_IMPORT_MINIO", value_name = "on|off|accept-failures", help_heading = section::STARTUP)]
     pub import_minio: Option<MinioImportMode>,
 
+    /// MinIO ran with this flag: let --import-minio accept content that differs from its ETag [default: false]
+    ///
+    /// Such versions count as unverified. Cairn's own ETags do not change.
+    #[arg(
+        long,
+        env = "CAIRN_NO_COMPAT",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        help_heading = section::STARTUP
+    )]
+    pub no_compat: Option<bool>,
+
     /// Write the endpoint and the root user's keys to this file as JSON once the process is ready
     ///
     /// The file has mode 0600 and is removed at exit.
@@ -74,6 +88,7 @@ pub struct StartupSettings {
     pub buckets: Vec<String>,
     pub apply: Option<PathBuf>,
     pub import_minio: MinioImportMode,
+    pub no_compat: bool,
     pub ready_file: Option<PathBuf>,
     pub allow_faults: bool,
     /// Whether to omit the banner.
@@ -86,6 +101,7 @@ impl StartupArgs {
             bucket: self.bucket.or(other.bucket),
             apply: self.apply.or(other.apply),
             import_minio: self.import_minio.or(other.import_minio),
+            no_compat: self.no_compat.or(other.no_compat),
             ready_file: self.ready_file.or(other.ready_file),
             allow_faults: self.allow_faults.or(other.allow_faults),
         }
@@ -98,6 +114,7 @@ impl StartupArgs {
             buckets: names.map(str::to_owned).collect(),
             apply: self.apply,
             import_minio: self.import_minio.unwrap_or(MinioImportMode::Off),
+            no_compat: self.no_compat.unwrap_or(false),
             ready_file: self.ready_file,
             allow_faults: self.allow_faults.unwrap_or(false),
             quiet: false,

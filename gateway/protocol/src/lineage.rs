@@ -35,6 +35,9 @@ pub const IMPORT_ETAG_HEADER: &str = "x-cairn-import-etag";
 /// Makes a multipart upload replace the content of a version, instead of adding one. Its value is the version id, a
 /// space, and the version's present ETag. CreateMultipartUpload and CompleteMultipartUpload both carry it.
 pub const IMPORT_REPLACES_HEADER: &str = "x-cairn-import-replaces";
+/// States that the importer knows that the parts do not yield [`IMPORT_ETAG_HEADER`], so that fsck does not report them.
+/// It lacks the prefix, because a gateway refuses every import header that it does not know.
+pub const FOREIGN_ETAG_HEADER: &str = "x-cairn-foreign-etag";
 /// Returned by HeadBucket with [`SITE_HEADER`], if the caller may use the import headers.
 pub const IMPORT_ALLOWED_HEADER: &str = "x-cairn-import-allowed";
 /// Returned with [`IMPORT_ALLOWED_HEADER`], if the cluster's level allows [`IMPORT_REPLACES_HEADER`].

@@ -3,6 +3,7 @@
 //! Cairn's data directories are hidden in the volumes, and MinIO's files are only read. No client is served until the
 //! import is recorded as complete, so an interrupted one can be repeated without overwriting anything of theirs.
 
+mod repair;
 mod space;
 mod state;
 mod watch;
@@ -24,7 +25,8 @@ use cairn_storage::durable;
 use cairn_storage::supervisor::tasks;
 use tokio::task::spawn_blocking;
 
-use self::state::{CompletedImport, ImportState};
+use self::repair::ImportRepair;
+use self::state::{CompletedImport, ImportState, SharedImportState};
 use self::watch::MinioFilesWatch;
 use super::own_gateway;
 use crate::directories::survey;
@@ -44,6 +46,8 @@ pub struct MinioImport {
     directories: Vec<PathBuf>,
     state: ImportState,
     mode: MinioImportMode,
+    /// Whether MinIO ran with `--no-compat`.
+    has_random_etags: bool,
     /// Set by [`Self::survey_and_check_space`], unless the import is complete.
     source: Option<SurveyedDisks>,
 }
@@ -71,7 +75,7 @@ impl MinioImport {
             settings.compatibility.replaces_minio = true;
         }
         directories.clone_from(&import.directories);
-        Ok(Some(import))
+        Ok(Some(Self { has_random_etags: settings.startup.no_compat, ..import }))
     }
 
     fn inspect(given: Vec<PathBuf>, mode: MinioImportMode) -> Result<Option<Self>> {
@@ -108,7 +112,14 @@ impl MinioImport {
         }
         let directories =
             if is_hidden { given } else { Vec::from_iter(given.iter().map(|path| path.join(HIDDEN_DATA_DIRECTORY))) };
-        Ok(Some(Self { volumes, directories, state: state.unwrap_or_default(), mode, source: None }))
+        Ok(Some(Self {
+            volumes,
+            directories,
+            state: state.unwrap_or_default(),
+            mode,
+            has_random_etags: false,
+            source: None,
+        }))
     }
 
     /// Keeps a storage node from offering half of an import to gateways.
@@ -141,12 +152,12 @@ impl MinioImport {
         tracing::info!("measuring MinIO's data before the import");
         let volumes = self.volumes.clone();
         let directories = self.directories.clone();
-        let redundancy = settings.redundancy.unwrap_or_default();
-        let reserve = settings.reserve;
+        let has_random_etags = self.has_random_etags;
+        let space_check = space::SpaceCheck::new(settings);
         let prepare = move || {
             // The files of a sort have no names, so they leave the volume as it is.
             let temporary = volumes.iter().find(|volume| volume.join(SYSTEM_DIRECTORY).is_dir());
-            let disks = Arc::new(MinioDisks::open(&volumes, temporary.cloned().unwrap_or_default())?);
+            let disks = Arc::new(MinioDisks::open(&volumes, temporary.cloned().unwrap_or_default(), has_random_etags)?);
             let activity_stamp = activity_stamp(&volumes);
             let survey = DiskSurvey::take(&disks)?;
             let earlier = ImportState::load(&directories)?;
@@ -157,7 +168,7 @@ impl MinioImport {
                     .is_none_or(|state| state.completed.is_some() || state.fingerprint == survey.fingerprint),
                 "MinIO's data differs from what the unfinished import began with; {START_AFRESH}"
             );
-            space::check_copy_fits(&directories, &survey, redundancy, reserve)?;
+            space_check.ensure_copy_fits(&directories, &survey)?;
             if earlier.is_none() {
                 for directory in &directories {
                     durable::create_dir(directory).with_context(|| format!("cannot create {}", directory.display()))?;
@@ -170,7 +181,7 @@ impl MinioImport {
         Ok(())
     }
 
-    /// Imports, unless that is done, and starts to watch MinIO's files. Never returns if the operator must first accept
+    /// Imports, unless that is done, and starts to watch MinIO's files and to repair an earlier import. Never returns if the operator must first accept
     /// failures.
     ///
     /// # Errors
@@ -211,10 +222,20 @@ impl MinioImport {
             }
             tracing::info!(accepted_failures = failures, "the import from MinIO is complete");
         }
-        if let Self { volumes, directories, state: ImportState { completed: Some(import), fingerprint, .. }, .. } = self
-        {
-            let watch = MinioFilesWatch { gateway: gateway.clone(), volumes, directories, fingerprint, import };
-            tasks::MINIO_FILES.spawn(watch, MinioFilesWatch::run);
+        if let Some(import) = self.state.completed {
+            let Self { volumes, directories, state, has_random_etags, .. } = self;
+            let (gateway, state) = (gateway.clone(), SharedImportState::new(directories, state));
+            let watch = MinioFilesWatch {
+                gateway: gateway.clone(),
+                volumes: volumes.clone(),
+                state: state.clone(),
+                has_random_etags,
+                import,
+            };
+            let repair = ImportRepair { gateway, root: root.cloned(), volumes, state, has_random_etags };
+            tasks::MINIO_FILES.spawn((watch, repair), |(watch, repair)| async move {
+                tokio::join!(watch.run(), repair.run());
+            });
         }
         Ok(())
     }
@@ -259,6 +280,7 @@ async fn import_and_log(
             }
         }
     }
+    import.describe_unverified().inspect(|note| tracing::warn!(note, "a note on the import"));
     import.problems().iter().for_each(|note| tracing::warn!(note, "a note on the import"));
     import.omissions().iter().for_each(|omission| tracing::info!(omission, "not copied by the import"));
     Ok((import.progress().failures, import.failure_digest()))

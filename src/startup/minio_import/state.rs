@@ -1,9 +1,11 @@
 //! The record of an import from MinIO's files. Each data directory has a copy.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cairn_storage::{durable, text_file};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::directories::survey;
@@ -19,6 +21,9 @@ pub struct ImportState {
     pub fingerprint: u64,
     /// Identifies the failures that the last attempt has logged. Only these can be accepted.
     pub failure_digest: u64,
+    /// False if release 0.5.0 began the import, until its objects have been checked.
+    #[serde(default)]
+    pub is_content_verified: bool,
     /// Set before the first client is served. From then on, nothing is imported.
     pub completed: Option<CompletedImport>,
 }
@@ -37,9 +42,43 @@ pub struct MinioFilesCheck {
     pub has_changed: bool,
 }
 
+/// The record of a completed import, for the tasks that update it.
+#[derive(Clone)]
+pub struct SharedImportState {
+    directories: Arc<[PathBuf]>,
+    state: Arc<Mutex<ImportState>>,
+    /// Orders the writes, so that a hung disk does not block [`Self::get`].
+    writing: Arc<Mutex<()>>,
+}
+
+impl SharedImportState {
+    pub fn new(directories: Vec<PathBuf>, state: ImportState) -> Self {
+        Self { directories: directories.into(), state: Arc::new(Mutex::new(state)), writing: Arc::default() }
+    }
+
+    pub fn get(&self) -> ImportState {
+        self.state.lock().clone()
+    }
+
+    /// Changes the record, and blocks until every copy is written.
+    ///
+    /// # Errors
+    /// See [`ImportState::save`].
+    pub fn update(&self, change: impl FnOnce(&mut ImportState)) -> Result<()> {
+        let _writing = self.writing.lock();
+        change(&mut self.state.lock());
+        self.get().save(&self.directories)
+    }
+
+    /// Where a listing of MinIO's files may sort names.
+    pub fn temporary_directory(&self) -> PathBuf {
+        self.directories.first().cloned().unwrap_or_default()
+    }
+}
+
 impl ImportState {
     pub fn new(fingerprint: u64) -> Self {
-        Self { fingerprint, ..Self::default() }
+        Self { fingerprint, is_content_verified: true, ..Self::default() }
     }
 
     /// Returns the most advanced copy, or `None` if no directory has one.
@@ -67,7 +106,7 @@ impl ImportState {
                 Err(error) => failure = Some(error),
             }
         }
-        let newest = states.into_iter().max_by_key(|state| state.completed.is_some());
+        let newest = states.into_iter().max_by_key(|state| (state.completed.is_some(), state.is_content_verified));
         failure.filter(|_| newest.is_none()).map_or(Ok(newest), Err)
     }
 

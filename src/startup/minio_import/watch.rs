@@ -9,7 +9,7 @@ use cairn_cli_minio_disks::{DiskSurvey, MinioDisks, SYSTEM_DIRECTORY, activity_s
 use cairn_gateway::gateway::{Gateway, MinioFiles};
 use cairn_storage::cluster::identity::{HIDDEN_DATA_DIRECTORY, is_ignorable_entry};
 
-use super::state::{CompletedImport, ImportState, MinioFilesCheck};
+use super::state::{CompletedImport, MinioFilesCheck, SharedImportState};
 
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A check is followed by a pause of this many times its length, in case a running MinIO keeps causing checks.
@@ -19,8 +19,8 @@ const PAUSE_FACTOR: u32 = 10;
 pub struct MinioFilesWatch {
     pub gateway: Gateway,
     pub volumes: Vec<PathBuf>,
-    pub directories: Vec<PathBuf>,
-    pub fingerprint: u64,
+    pub state: SharedImportState,
+    pub has_random_etags: bool,
     pub import: CompletedImport,
 }
 
@@ -69,16 +69,15 @@ impl MinioFilesWatch {
         let with_files = self.volumes.iter().filter(|volume| volume.join(SYSTEM_DIRECTORY).exists());
         let bytes = with_files.map(|volume| allocated_bytes(volume, &is_minio_entry)).fold(0, u64::saturating_add);
         let has_changed = bytes > 0
-            && match MinioDisks::open(&self.volumes, self.directories.first().cloned().unwrap_or_default()) {
-                Ok(disks) => DiskSurvey::take(&Arc::new(disks))?.fingerprint != self.fingerprint,
+            && match MinioDisks::open(&self.volumes, self.state.temporary_directory(), self.has_random_etags) {
+                Ok(disks) => DiskSurvey::take(&Arc::new(disks))?.fingerprint != self.state.get().fingerprint,
                 // It could be opened for the import.
                 Err(_) => true,
             };
         let check = MinioFilesCheck { activity_stamp, bytes, has_changed };
-        let mut state = ImportState::new(self.fingerprint);
-        state.completed = Some(CompletedImport { last_check: Some(check), ..self.import });
+        let import = CompletedImport { last_check: Some(check), ..self.import };
         // A failed disk is reported elsewhere, and costs only another scan at the next start.
-        drop(state.save(&self.directories));
+        drop(self.state.update(|state| state.completed = Some(import)));
         Ok(check)
     }
 }

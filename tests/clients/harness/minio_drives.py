@@ -16,9 +16,12 @@ from harness.tools import run
 ROOT_VARIABLES = {"CAIRN_ROOT_ACCESS_KEY": ROOT.access_key, "CAIRN_ROOT_SECRET_KEY": ROOT.secret_key}
 
 
-def unpack_fixture(directory: Path) -> Any:
-    """Creates `drive1` to `drive4` of a 2+2 set, and `stale`, an earlier `drive1`. Returns what MinIO served."""
-    run("tar", "-xzf", TOP / "tests/fixtures/minio-drives.tar.gz", "--no-same-owner", "-C", directory)
+def unpack_fixture(directory: Path, name: str = "minio-drives") -> Any:
+    """Creates `drive1` to `drive4` of a 2+2 set, and returns what MinIO served.
+
+    `minio-drives` also has `stale`, an earlier `drive1`.
+    """
+    run("tar", "-xzf", TOP / f"tests/fixtures/{name}.tar.gz", "--no-same-owner", "-C", directory)
     return json.loads((directory / "contents.json").read_text())
 
 
@@ -40,9 +43,11 @@ def empty_target(directory: Path) -> Iterator[Server]:
         yield server
 
 
-def run_import(target: Server, *arguments: Any, ok: bool = True, **variables: str) -> Any:
+def run_import(
+    target: Server, *arguments: Any, ok: bool = True, command: str = "minio", program: Any = BINARY, **variables: str
+) -> Any:
     environment = os.environ | ROOT_VARIABLES | variables
-    done = run(BINARY, "import", "minio", *arguments, "--endpoint", target.url, "--json", env=environment, ok=ok)
+    done = run(program, "import", command, *arguments, "--endpoint", target.url, "--json", env=environment, ok=ok)
     assert "-secret" not in done.stdout + done.stderr
     return json.loads(done.stdout or "{}") | {"stderr": done.stderr}
 
@@ -57,6 +62,13 @@ def flip_a_byte_in_every_object_file(drive: Path) -> None:
     files = sorted([*drive.rglob("part.*"), *drive.rglob("xl.meta")])
     for number, file in enumerate(file for file in files if file.is_file() and file.stat().st_size):
         flip_byte(file, number % 7 / 6)
+
+
+def swap_files(one: Path, other: Path) -> None:
+    content = one.read_bytes()
+    assert len(content) == other.stat().st_size and content != other.read_bytes()
+    one.write_bytes(other.read_bytes())
+    other.write_bytes(content)
 
 
 def destroy_version(directory: Path, key: str, size: int) -> None:

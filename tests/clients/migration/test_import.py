@@ -108,7 +108,7 @@ def test_what_changes_meanwhile_is_taken_over_by_the_next_run_and_nothing_newer_
     assert [entry["Key"] for entry in new.list_objects_v2(Bucket="live")["Contents"]] == ["changed", "stays"]
     time.sleep(1.1)
     new.put_object(Bucket="live", Key="stays", Body=b"by new clients")
-    told = run(stores, "live")
+    told = run(stores, "live", ok=False)
     assert told["newer_in_target"] == 1 and new.get_object(Bucket="live", Key="stays")["Body"].read() == b"by new clients"
     run(stores, "live", "--overwrite")
     assert new.get_object(Bucket="live", Key="stays")["Body"].read() == b"1"

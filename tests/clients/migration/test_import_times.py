@@ -199,7 +199,7 @@ def test_a_later_write_in_the_target_is_not_taken_for_a_copy_of_the_same_bytes(s
     run(stores, at["Bucket"])
     for s3, body in [(old, b"b"), (new, b"c"), (new, b"a")]:
         s3.put_object(**at, Body=body)
-    told = run(stores, at["Bucket"])
+    told = run(stores, at["Bucket"], ok=False)
     assert (new.get_object(**at)["Body"].read(), told["newer_in_target"]) == (b"a", 1)
 
 

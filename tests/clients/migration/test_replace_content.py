@@ -20,6 +20,7 @@ LOCK = {
     "ObjectLockMode": "COMPLIANCE",
     "ObjectLockRetainUntilDate": datetime.datetime(2120, 1, 1, tzinfo=datetime.timezone.utc),
 }
+FOREIGN = {"x-cairn-foreign-etag": "true"}
 SSE = {"ServerSideEncryption": "AES256"}
 
 
@@ -49,15 +50,15 @@ def begin(s3, at, parts, headers, **options):
     return upload | {"MultipartUpload": {"Parts": listed}}
 
 
-def import_as(s3, at, parts, claimed, **options):
+def import_as(s3, at, parts, claimed, headers=None, **options):
     """Stores `parts` under the ETag of `claimed`, and returns the header that replaces that version."""
-    etag = {"x-cairn-import-etag": etag_of(claimed)}
+    etag = {"x-cairn-import-etag": etag_of(claimed)} | (headers or {})
     version = call(s3, "complete_multipart_upload", etag, **begin(s3, at, parts, {}, **options)).get("VersionId")
     return {"x-cairn-import-replaces": f"{version or 'null'} {etag_of(claimed)}"}
 
 
 def replace(s3, at, parts, replaces, claimed=None):
-    etag = {"x-cairn-import-etag": etag_of(claimed)} if claimed else {}
+    etag = {"x-cairn-import-etag": etag_of(claimed)} | FOREIGN if claimed else {}
     return call(s3, "complete_multipart_upload", replaces | etag, **begin(s3, at, parts, replaces))
 
 
@@ -138,8 +139,11 @@ def test_wrong_content_is_named_at_level_7_and_replaced_at_level_8(level_7):
         _, kept = read(s3, at, replaces)
         assert replace(s3, at, content, replaces, RIGHT)["VersionId"] == version_of(replaces)
         assert read(s3, at, replaces) == (content, kept)
-    import_as(s3, {"Bucket": "intact", "Key": "foreign"}, OTHER, RIGHT)
+    import_as(s3, {"Bucket": "intact", "Key": "foreign"}, OTHER, RIGHT, FOREIGN)
     assert "Clean." in fsck(level_7).stdout
+    # As the command of 0.5.0 would, also at level 8.
+    import_as(s3, {"Bucket": "intact", "Key": "unaware"}, SCRAMBLED, RIGHT)
+    assert json.loads(fsck(level_7, "--json").stdout)["wrong_etags"] == ["s3://intact/unaware?versionId=null"]
 
 
 def test_other_bytes_need_an_unlocked_version_and_the_right_to_delete_it(root):

@@ -246,7 +246,7 @@ impl<'a> SpaceAnalysis<'a> {
                 "Remove other programs' files from the disks' file systems. This size includes Cairn's own logs and \
                  reserved space, which you must leave in place."
             }
-            SpaceKind::MinioFiles => "Verify the import, and then delete them as docs/guide/migration.md shows.",
+            SpaceKind::MinioFiles => "Delete them once `cairn import verify` allows it; see docs/guide/migration.md.",
             SpaceKind::Garbage if self.is_backup_running => "A running backup keeps the garbage until it ends.",
             SpaceKind::Garbage | SpaceKind::MarkedChunks | SpaceKind::UnreferencedChunks => {
                 match (self.collects_early, self.late_voters_problem.is_none()) {

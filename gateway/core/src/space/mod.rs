@@ -47,6 +47,7 @@ pub struct SpaceCache {
     measurement: CachedComputation<SpaceMeasurement>,
     explanation: CachedComputation<Option<String>>,
     minio_files: Mutex<Option<MinioFiles>>,
+    import_warnings: Mutex<Vec<String>>,
 }
 
 /// The files of the MinIO whose volumes this server has taken over.
@@ -68,6 +69,15 @@ impl SpaceCache {
 
     pub fn set_minio_files(&self, files: MinioFiles) {
         *self.minio_files.lock() = Some(files);
+    }
+
+    /// Describes the progress and the findings of the check of objects that were imported from those files.
+    pub fn import_warnings(&self) -> Vec<String> {
+        self.import_warnings.lock().clone()
+    }
+
+    pub fn set_import_warnings(&self, warnings: Vec<String>) {
+        *self.import_warnings.lock() = warnings;
     }
 
     /// Returns a recent measurement.

@@ -9,6 +9,7 @@ use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::checksum::DEFAULT_ALGORITHM;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
+use cairn_gateway_protocol::lineage::FOREIGN_ETAG_HEADER;
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::url_encoding::push_url_encoded;
 use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, XmlDocument};
@@ -151,7 +152,9 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         };
         // The number in an ETag also tells clients which parts they can read.
         let etag = imported_etag.filter(|etag| etag.parts == object.etag.parts).unwrap_or(object.etag);
-        let has_foreign_etag = etag != object.etag && gateway.cluster_level() >= ClusterLevel::V8;
+        let has_foreign_etag = etag != object.etag
+            && request.headers.contains_key(FOREIGN_ETAG_HEADER)
+            && gateway.cluster_level() >= ClusterLevel::V8;
         let replacement =
             Box::pin(replace::authorize_completion(&access, replaces.as_ref(), &attributes, &object, etag)).await?;
         let manifest = ManifestId::random();

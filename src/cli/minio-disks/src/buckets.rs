@@ -111,6 +111,25 @@ impl MinioDisks {
         BucketSettings::parse(&bytes)
     }
 
+    /// Returns the names at the top of the drives that are neither hidden nor among the sorted `buckets`.
+    ///
+    /// # Errors
+    /// A drive cannot be listed.
+    pub fn list_foreign_entries(&self, buckets: &[String]) -> Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for drive in self.sets.iter().flat_map(|set| &set.members).map(|member| &member.drive) {
+            let listed = drive.for_each_entry("", &mut |entry| {
+                let (DirectoryEntry::Directory(name) | DirectoryEntry::File(name)) = entry;
+                if !name.starts_with('.') && name != "lost+found" && buckets.binary_search(&name).is_err() {
+                    names.insert(name);
+                }
+                if names.len() > MAX_BUCKETS { Err(std::io::Error::other("too many entries")) } else { Ok(()) }
+            });
+            listed.with_context(|| format!("cannot list {}", drive.path.display()))?;
+        }
+        Ok(names)
+    }
+
     /// Whether a drive has a multipart upload that was neither completed nor aborted.
     pub fn has_unfinished_uploads(&self) -> bool {
         let folder = format!("{SYSTEM_DIRECTORY}/multipart");

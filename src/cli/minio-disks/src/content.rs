@@ -4,22 +4,24 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use md5::{Digest, Md5};
+use md5::Md5;
 
-use crate::layout::IMPORT_OVER_S3;
+use crate::evidence::{EvidenceCheck, VerifiedContent};
 use crate::metadata::{BLOCK_LEN, ObjectEncoding};
 use crate::s2;
 use crate::shards::PartBlocks;
 use crate::version::StoredObject;
 
-/// Returns only bytes whose checksums are right. The last block is withheld if the whole does not match an MD5 ETag.
+/// Returns only bytes whose bitrot checksums are right. If the range is the whole object, the last block is withheld
+/// unless the whole agrees with its [evidence](crate::Evidence).
 pub struct ContentReader {
     object: Arc<StoredObject>,
     /// The offsets that are still to be returned.
     unread: Range<u64>,
     part: Option<OpenPart>,
-    /// The hash so far, and the ETag that it must become.
-    md5: Option<(Md5, [u8; 16])>,
+    /// Present until the end, if the range is the whole object.
+    check: Option<EvidenceCheck>,
+    is_confirmed_by_parity: bool,
     has_reconstructed: bool,
 }
 
@@ -34,11 +36,24 @@ impl ContentReader {
     /// See [`StoredObject::check_supported`].
     pub fn new(object: Arc<StoredObject>, range: Range<u64>) -> Result<Self> {
         object.check_supported()?;
-        let mut etag = [0; 16];
-        let is_hashed =
-            range == (0..object.size()) && hex::decode_to_slice(object.header_text("etag"), &mut etag).is_ok();
-        let md5 = is_hashed.then(|| (Md5::new(), etag));
-        Ok(Self { object, unread: range, part: None, md5, has_reconstructed: false })
+        let check = (range == (0..object.size())).then(|| EvidenceCheck::new(&object));
+        let is_confirmed_by_parity = !range.is_empty();
+        let mut reader =
+            Self { object, unread: range, part: None, check, is_confirmed_by_parity, has_reconstructed: false };
+        reader.check_evidence(&[])?;
+        Ok(reader)
+    }
+
+    /// Reads the whole object, unless an earlier read has verified it.
+    ///
+    /// # Errors
+    /// See [`Self::new`] and [`Self::read_next_block`].
+    pub fn verify(object: &Arc<StoredObject>) -> Result<VerifiedContent> {
+        if object.verified.get().is_none() {
+            let mut reader = Self::new(object.clone(), 0..object.size())?;
+            while reader.read_next_block()?.is_some() {}
+        }
+        object.verified.get().cloned().context("the content was not read to its end")
     }
 
     pub fn is_finished(&self) -> bool {
@@ -68,7 +83,14 @@ impl ContentReader {
             let end = start + block.len() as u64;
             ensure!(end <= part.remaining.end, "a part is longer than its metadata states");
             part.remaining.start = end;
+            if let Some(check) = self.check.as_mut().filter(|_| part.remaining.is_empty() && part.blocks.md5.is_some())
+            {
+                // An index may follow the last compressed block.
+                while part.blocks.read_next_block()?.is_some() {}
+                check.add_compressed_part(part.blocks.md5.take().unwrap_or_default());
+            }
             self.has_reconstructed |= part.blocks.has_reconstructed;
+            self.is_confirmed_by_parity &= part.blocks.is_confirmed_by_parity;
             self.part = Some(part);
             if end <= self.unread.start {
                 continue;
@@ -76,7 +98,7 @@ impl ContentReader {
             block.truncate((end.min(self.unread.end) - start) as usize);
             block.drain(..(self.unread.start - start) as usize);
             self.unread.start += block.len() as u64;
-            self.hash_and_check_etag(&block)?;
+            self.check_evidence(&block)?;
             return Ok(Some(block));
         }
         Ok(None)
@@ -93,20 +115,18 @@ impl ContentReader {
         let part = *part.context("the range is not within the object")?;
         let is_seekable = self.object.layout.encoding == ObjectEncoding::Plain;
         let first_block = if is_seekable { (self.unread.start - start) / BLOCK_LEN } else { 0 };
-        Ok(OpenPart {
-            blocks: PartBlocks::new(self.object.clone(), part, first_block),
-            remaining: start + first_block * BLOCK_LEN..start + part.len,
-        })
+        let checks_parity = self.check.as_ref().is_some_and(|check| check.needs_parity);
+        let mut blocks = PartBlocks::new(self.object.clone(), part, first_block, checks_parity);
+        blocks.md5 = self.check.as_ref().is_some_and(EvidenceCheck::needs_compressed_parts).then(Md5::default);
+        Ok(OpenPart { blocks, remaining: start + first_block * BLOCK_LEN..start + part.len })
     }
 
-    /// Catches shards that are intact by themselves but belong elsewhere, such as files copied between drives.
-    fn hash_and_check_etag(&mut self, block: &[u8]) -> Result<()> {
-        let Some((md5, etag)) = &mut self.md5 else { return Ok(()) };
-        md5.update(block);
-        ensure!(
-            !self.unread.is_empty() || md5.clone().finalize()[..] == etag[..],
-            "its content does not match its ETag; restore it from a backup, or {IMPORT_OVER_S3}"
-        );
+    fn check_evidence(&mut self, block: &[u8]) -> Result<()> {
+        self.check.iter_mut().for_each(|check| check.update(block));
+        if let Some(check) = self.check.take_if(|_| self.unread.is_empty()) {
+            let verified = check.finish(&self.object, self.is_confirmed_by_parity)?;
+            self.object.verified.get_or_init(|| verified);
+        }
         Ok(())
     }
 }

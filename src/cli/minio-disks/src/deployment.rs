@@ -3,14 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::content::ContentReader;
 use crate::drive::{Drive, FileStamp, SYSTEM_DIRECTORY};
 use crate::layout::{DriveLayout, ErasureSet};
-use crate::message_pack::{self, elements, field};
 use crate::metadata::{self, DriveVersion, LEGACY_METADATA_FILE, METADATA_FILE, UnknownFormat, WrittenContent};
 use crate::quorum::{ElectedVersion, VersionTally};
 use crate::version::{RESTORE_DRIVES, ShardLocation, StoredObject, StoredVersion, VersionState};
@@ -25,30 +24,34 @@ const UNKNOWN_VERSION_ID: &str = "unknown";
 pub const SYSTEM_OBJECT_HEADER: &[u8] = &[1, 0, 1, 0];
 
 /// The data directories of one MinIO deployment.
+#[derive(Clone)]
 pub struct MinioDisks {
     pub(crate) sets: Vec<ErasureSet>,
     notes: Vec<String>,
+    pool_list_failure: Option<String>,
     /// Where the names of a large folder are sorted.
     pub(crate) temporary_directory: PathBuf,
+    has_random_etags: bool,
 }
 
 /// A version with the number that orders it among those of the same time.
 type PositionedVersion = (StoredVersion, usize);
 
 impl MinioDisks {
-    /// Opens the drives of all pools, in any order. Listings may write to `temporary_directory`.
+    /// Opens the drives of all pools, in any order. Listings may write to `temporary_directory`. With
+    /// `has_random_etags`, as under `minio server --no-compat`, content may differ from its ETag.
     ///
     /// # Errors
     /// The directories are not those of one deployment in a known format, or too many of its drives are missing.
-    pub fn open(directories: &[PathBuf], temporary_directory: PathBuf) -> Result<Self> {
-        let DriveLayout { sets, pool_count, notes } = DriveLayout::read(directories)?;
-        let mut disks = Self { sets, notes, temporary_directory };
-        match disks.count_active_pools() {
-            Ok(active) => ensure!(
-                pool_count >= active,
-                "MinIO had {active} pools, but these directories hold {pool_count}; name the drives of all pools"
-            ),
-            Err(error) => disks.notes.push(format!("cannot check that all pools are named: pool.bin: {error:#}")),
+    pub fn open(directories: &[PathBuf], temporary_directory: PathBuf, has_random_etags: bool) -> Result<Self> {
+        let DriveLayout { sets, notes } = DriveLayout::read(directories)?;
+        let mut disks = Self { sets, notes, pool_list_failure: None, temporary_directory, has_random_etags };
+        match disks.read_pool_list() {
+            Ok(list) => {
+                let note = disks.ensure_has_all_pools(&list)?;
+                disks.notes.extend(note);
+            }
+            Err(error) => disks.pool_list_failure = Some(format!("cannot check that all pools are named: {error:#}")),
         }
         Ok(disks)
     }
@@ -58,12 +61,19 @@ impl MinioDisks {
         &self.notes
     }
 
-    /// Counts the pools that MinIO last ran with, except those that it has emptied.
-    fn count_active_pools(&self) -> Result<usize> {
-        let Some(bytes) = self.read_system_object("pool.bin")? else { return Ok(0) };
-        let pools = message_pack::decode(bytes.strip_prefix(SYSTEM_OBJECT_HEADER).ok_or(UnknownFormat)?)?;
-        let is_active = |pool| *field(field(pool, "dec"), "cmp") != rmpv::ValueRef::Boolean(true);
-        Ok(elements(field(&pools, "pls")).iter().filter(|pool| is_active(pool)).count())
+    pub fn has_random_etags(&self) -> bool {
+        self.has_random_etags
+    }
+
+    /// Returns the cause if the list of pools is unreadable, so that a whole pool may be missing.
+    pub fn pool_list_failure(&self) -> Option<&str> {
+        self.pool_list_failure.as_deref()
+    }
+
+    /// Returns each pool as if it were a deployment.
+    pub(crate) fn split_into_pools(&self) -> Vec<Self> {
+        let pools = self.sets.chunk_by(|set, next| set.pool == next.pool);
+        pools.map(|sets| Self { sets: sets.to_vec(), ..self.clone() }).collect()
     }
 
     /// Returns the content of one of MinIO's own objects, if it exists.
@@ -106,7 +116,9 @@ impl MinioDisks {
         let mut versions_by_id: HashMap<String, PositionedVersion> = HashMap::new();
         let rank =
             |version: &StoredVersion| (version.modified_ns, !matches!(version.state, VersionState::Unreadable(_)));
-        for (version, position) in sets.flat_map(|set| read_set_versions(&self.sets[set], &directory)) {
+        for (version, position) in
+            sets.flat_map(|set| read_set_versions(&self.sets[set], &directory, self.has_random_etags))
+        {
             if versions_by_id.get(&version.id).is_none_or(|(other, _)| rank(other) < rank(&version)) {
                 versions_by_id.insert(version.id.clone(), (version, position));
             }
@@ -125,7 +137,7 @@ pub fn unknown_versions(reason: String) -> StoredVersion {
     StoredVersion { id: UNKNOWN_VERSION_ID.to_owned(), modified_ns: 0, state: VersionState::Unreadable(reason) }
 }
 
-fn read_set_versions(set: &ErasureSet, directory: &Arc<str>) -> Vec<PositionedVersion> {
+fn read_set_versions(set: &ErasureSet, directory: &Arc<str>, may_have_random_etag: bool) -> Vec<PositionedVersion> {
     let mut tally = VersionTally::default();
     let mut stamps = vec![FileStamp::default(); set.members.len()];
     let mut silent_members = HashSet::new();
@@ -161,10 +173,13 @@ fn read_set_versions(set: &ErasureSet, directory: &Arc<str>) -> Vec<PositionedVe
             (_, None) => VersionState::Unreadable(cause.clone()),
             (WrittenContent::DeleteMarker, Some(_)) => VersionState::DeleteMarker,
             (WrittenContent::Object(layout), Some(attributes)) => {
-                let mut shards = Vec::from_iter(holders.into_iter().map(|holder| ShardLocation {
-                    drive: set.members[holder.member].drive.clone(),
-                    index: holder.shard_index,
-                    inline: holder.inline.map(|extent| (extent, stamps[holder.member])),
+                let mut shards = Vec::from_iter(holders.into_iter().filter_map(|holder| {
+                    let member = &set.members[holder.member];
+                    Some(ShardLocation {
+                        drive: member.drive.clone(),
+                        index: *layout.shard_of_slot.get(member.slot)?,
+                        inline: holder.inline.map(|extent| (extent, stamps[holder.member])),
+                    })
                 }));
                 shards.sort_unstable_by_key(|shard| shard.index);
                 VersionState::Object(Arc::new(StoredObject {
@@ -172,6 +187,8 @@ fn read_set_versions(set: &ErasureSet, directory: &Arc<str>) -> Vec<PositionedVe
                     layout,
                     attributes,
                     shards,
+                    may_have_random_etag,
+                    verified: OnceLock::new(),
                 }))
             }
         };

@@ -32,7 +32,7 @@ fn object_entry(id: u8, flags: u8, block_len: u64, internal: (&str, &str)) -> [V
         ("EcM", 1.into()),
         ("EcN", 0.into()),
         ("EcBSize", block_len.into()),
-        ("EcIndex", 1.into()),
+        ("EcDist", Value::Array(vec![1.into()])),
         ("CSumAlgo", 1.into()),
         ("PartNums", Value::Array(vec![1.into()])),
         ("PartSizes", five()),
@@ -68,7 +68,7 @@ fn read_from_drive(file: &[u8]) -> Vec<Result<Vec<u8>, String>> {
         std::fs::create_dir_all(drive.path().join(folder)).unwrap();
         std::fs::write(drive.path().join(folder).join(name), bytes).unwrap();
     }
-    let disks = MinioDisks::open(&[drive.path().to_owned()], std::env::temp_dir()).unwrap();
+    let disks = MinioDisks::open(&[drive.path().to_owned()], std::env::temp_dir(), false).unwrap();
     let read = |state| match state {
         VersionState::Object(object) => {
             drop(object.checksum());

@@ -8,26 +8,34 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::drive::Drive;
+use crate::message_pack::{self, field};
 
 /// The file that identifies a drive.
 const FORMAT_FILE: &str = ".minio.sys/format.json";
-/// Exists on a replaced drive until MinIO has refilled it.
+/// Records how MinIO refills a replaced drive. Since August 2024 it stays afterwards, marked as finished.
 const HEALING_FILE: &str = ".minio.sys/buckets/.healing.bin";
-const MAX_FORMAT_LEN: u64 = 1 << 20;
+/// Limits both files, in bytes.
+const MAX_DRIVE_FILE_LEN: u64 = 1 << 20;
 pub const MAX_SET_DRIVES: usize = 16;
 
 /// The remedy for whatever only MinIO can read.
 pub const IMPORT_OVER_S3: &str = "start MinIO, and import it from MinIO's URL";
 
 /// The drives that share the shards of an object.
+#[derive(Clone)]
 pub struct ErasureSet {
+    /// Counted from 0, in the order in which the directories were given.
+    pub pool: usize,
     /// The number of drives, with those that are missing.
     pub width: usize,
     pub members: Vec<SetMember>,
 }
 
+#[derive(Clone)]
 pub struct SetMember {
     pub drive: Arc<Drive>,
+    /// The position of the drive in its set, as `format.json` lists it.
+    pub slot: usize,
     /// Whether the drive was still being refilled, so that the lack of a file means nothing.
     pub is_healing: bool,
 }
@@ -41,7 +49,6 @@ impl ErasureSet {
 /// The erasure sets of all pools.
 pub struct DriveLayout {
     pub sets: Vec<ErasureSet>,
-    pub pool_count: usize,
     /// Describes the directories that are not used, and the drives that are missing.
     pub notes: Vec<String>,
 }
@@ -90,13 +97,12 @@ impl DriveLayout {
             }
             pools.push(&xl.sets);
             for (number, ids) in (1..).zip(&xl.sets) {
-                let members =
-                    drives.iter().filter(|(_, other)| other.xl.sets == xl.sets && ids.contains(&other.xl.this));
-                let members = members.map(|(drive, _)| SetMember {
-                    drive: drive.clone(),
-                    is_healing: drive.open_file(HEALING_FILE).is_ok(),
+                let in_pool = drives.iter().filter(|(_, other)| other.xl.sets == xl.sets);
+                let members = in_pool.filter_map(|(drive, format)| {
+                    let slot = ids.iter().position(|id| *id == format.xl.this)?;
+                    Some(SetMember { drive: drive.clone(), slot, is_healing: is_healing(drive) })
                 });
-                let set = ErasureSet { width: ids.len(), members: members.collect() };
+                let set = ErasureSet { pool: pools.len() - 1, width: ids.len(), members: members.collect() };
                 let state = format!(
                     "erasure set {number} in the pool of {} has {} of its {} drives",
                     first.path.display(),
@@ -114,16 +120,29 @@ impl DriveLayout {
                 sets.push(set);
             }
         }
-        Ok(Self { sets, pool_count: pools.len(), notes })
+        Ok(Self { sets, notes })
     }
+}
+
+fn read_drive_file(drive: &Drive, path: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    drive.open_file(path)?.take(MAX_DRIVE_FILE_LEN).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn open_formatted_drive(path: &Path) -> Result<(Drive, FormatFile)> {
     let drive = Drive::open(path)?;
-    let mut bytes = Vec::new();
-    let read = |file: std::fs::File| -> io::Result<usize> { file.take(MAX_FORMAT_LEN).read_to_end(&mut bytes) };
-    drive.open_file(FORMAT_FILE).and_then(read).context(FORMAT_FILE)?;
+    let bytes = read_drive_file(&drive, FORMAT_FILE).context(FORMAT_FILE)?;
     Ok((drive, serde_json::from_slice(&bytes).context(FORMAT_FILE)?))
+}
+
+/// A record that cannot be read counts as that of an unfinished heal.
+fn is_healing(drive: &Drive) -> bool {
+    let is_finished = |record: rmpv::ValueRef<'_>| *field(&record, "Finished") == rmpv::ValueRef::Boolean(true);
+    match read_drive_file(drive, HEALING_FILE) {
+        Ok(bytes) => !message_pack::decode(&bytes).is_ok_and(is_finished),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
 }
 
 fn check_drive(path: &Path, format: &FormatFile, earlier_drives: &[(Arc<Drive>, FormatFile)]) -> Result<()> {

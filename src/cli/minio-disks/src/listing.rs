@@ -1,6 +1,6 @@
 //! Lists a bucket by merging the walks of all drives.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
@@ -23,7 +23,17 @@ pub struct KeyListing {
     disks: Arc<MinioDisks>,
     bucket: String,
     cursors: Vec<DriveCursor>,
-    stray_file: Arc<Mutex<Option<PathBuf>>>,
+    stray_files: Arc<Mutex<BTreeSet<String>>>,
+    leftover_keys: Option<(u64, String)>,
+}
+
+/// The files in a bucket's directory that belong to no version.
+pub struct UnservedFiles {
+    /// The paths, below the bucket, of files that MinIO did not write. An empty path stands for those beyond a thousand.
+    pub stray_files: BTreeSet<String>,
+    /// The number of keys that too few drives have for MinIO to serve them, and the first of them. A drive that misses a
+    /// deletion leaves such a key.
+    pub leftover_keys: Option<(u64, String)>,
 }
 
 struct DriveCursor {
@@ -48,7 +58,7 @@ impl KeyListing {
     /// # Errors
     /// A thread cannot be started.
     pub fn start(disks: Arc<MinioDisks>, bucket: &str) -> Result<Self> {
-        let stray_file = Arc::<Mutex<_>>::default();
+        let stray_files = Arc::<Mutex<_>>::default();
         let drive_count: usize = disks.sets.iter().map(|set| set.members.len()).sum();
         let mut cursors = Vec::new();
         for (set, member) in
@@ -59,7 +69,7 @@ impl KeyListing {
                 bucket: bucket.to_owned(),
                 temporary_directory: disks.temporary_directory.clone(),
                 names_in_memory: (NAMES_IN_MEMORY / drive_count).max(MIN_NAMES_PER_DRIVE),
-                stray_file: stray_file.clone(),
+                stray_files: stray_files.clone(),
             };
             let (sender, findings) = sync_channel(FINDINGS_AHEAD);
             std::thread::Builder::new().name("minio-walk".to_owned()).spawn(move || {
@@ -69,7 +79,7 @@ impl KeyListing {
             cursors.push(DriveCursor { set, findings, next: None, unreadable_prefix: None });
         }
         cursors.iter_mut().try_for_each(|cursor| cursor.advance().map(drop))?;
-        Ok(Self { disks, bucket: bucket.to_owned(), cursors, stray_file })
+        Ok(Self { disks, bucket: bucket.to_owned(), cursors, stray_files, leftover_keys: None })
     }
 
     /// Returns the next key with its versions, oldest first. A folder that too few drives can read counts as a key with
@@ -87,17 +97,23 @@ impl KeyListing {
                     if let Some(WalkFinding::UnreadableFolder(prefix, cause)) = cursor.advance()? {
                         cursor.unreadable_prefix = Some(prefix);
                         folder_failure = Some(cause);
-                    } else if sets.last() != Some(&cursor.set) {
+                    } else {
                         sets.push(cursor.set);
                     }
                 }
             }
+            let is_minority = |holders: &[usize]| 2 * holders.len() < self.disks.sets[holders[0]].width;
+            let is_leftover = !sets.is_empty() && sets.chunk_by(usize::eq).all(is_minority);
+            sets.dedup();
             let versions = match folder_failure.filter(|_| self.may_hide_keys(&key)) {
                 Some(cause) => vec![unknown_versions(format!("the folder cannot be listed ({cause})"))],
                 None => self.disks.read_versions_in_sets(&self.bucket, &key, &mut sets.into_iter()),
             };
             if !versions.is_empty() {
                 return Ok(Some((key, versions)));
+            }
+            if is_leftover {
+                self.leftover_keys.get_or_insert((0, key)).0 += 1;
             }
         }
         Ok(None)
@@ -114,8 +130,8 @@ impl KeyListing {
         })
     }
 
-    /// Returns one of the files so far that are in the bucket's directory, but that MinIO neither wrote nor served.
-    pub fn stray_file(&self) -> Option<PathBuf> {
-        self.stray_file.lock().clone()
+    /// Call it at the end of the listing.
+    pub fn into_unserved_files(self) -> UnservedFiles {
+        UnservedFiles { stray_files: std::mem::take(&mut self.stray_files.lock()), leftover_keys: self.leftover_keys }
     }
 }

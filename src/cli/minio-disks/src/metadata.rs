@@ -82,7 +82,8 @@ pub enum WrittenContent {
 pub struct ObjectLayout {
     pub data_directory: Uuid,
     pub data_shards: usize,
-    pub parity_shards: usize,
+    /// The shard of each drive, by the drive's slot in its set. Shards count from 0, and the data shards come first.
+    pub shard_of_slot: Vec<u8>,
     pub parts: Vec<PartLayout>,
     pub encoding: ObjectEncoding,
 }
@@ -122,9 +123,7 @@ pub struct VersionAttributes {
 pub struct DriveVersion {
     pub write: WriteRecord,
     pub attributes: VersionAttributes,
-    /// The drive's shard, counted from 0. The data shards come first.
-    pub shard_index: usize,
-    /// The shard's position in `xl.meta`, or `None` if it is in part files. It is empty if it cannot be found.
+    /// The position of the version's entry among the inline shards of `xl.meta`, if it has one.
     pub inline: Option<Range<u64>>,
 }
 
@@ -149,6 +148,9 @@ pub fn read_versions(file: impl Read + Seek) -> Result<Vec<DriveVersion>> {
     let mut positions = inline.map(|(id, position)| (id.to_version_id().into_bytes(), position)).collect();
     // No checksum covers this part. Damage to it costs only this drive's shards, which each have their own.
     drop(locate_inline_shards(&mut file, &mut positions));
+    for version in &mut versions {
+        version.inline.take_if(|position| position.is_empty());
+    }
     Ok(versions)
 }
 
@@ -196,7 +198,6 @@ fn parse_version_list(mut list: &[u8]) -> Result<Vec<DriveVersion>> {
                 content: WrittenContent::UnknownFormat,
             },
             attributes: VersionAttributes::default(),
-            shard_index: 0,
             inline: None,
         };
         match kind.as_u64() {
@@ -221,12 +222,10 @@ fn parse_object(object: &ValueRef<'_>, version: &mut DriveVersion) -> Result<()>
     let shard_number = |name| anyhow::Ok(usize::from(u8::try_from(number(name)?)?));
     let data_shards = shard_number("EcM")?;
     let parity_shards = shard_number("EcN")?;
-    let shard = shard_number("EcIndex")?;
-    ensure!(
-        (parity_shards.max(1)..=MAX_SET_DRIVES).contains(&data_shards)
-            && (1..=data_shards + parity_shards).contains(&shard),
-        "a version has an invalid erasure code"
-    );
+    // `EcIndex` cannot be used: a copy of an object onto itself rewrites it without moving the shards.
+    let shard_of_slot = parse_distribution(field(object, "EcDist"), data_shards + parity_shards)
+        .filter(|_| (parity_shards.max(1)..=MAX_SET_DRIVES).contains(&data_shards))
+        .context("a version has an invalid erasure code")?;
     let encoding = match internal_value(object, "-compression") {
         _ if internal_value(object, "-server-side-encryption").is_some() => ObjectEncoding::Encrypted,
         Some(b"klauspost/compress/s2") => ObjectEncoding::S2,
@@ -237,10 +236,10 @@ fn parse_object(object: &ValueRef<'_>, version: &mut DriveVersion) -> Result<()>
     let stored_len: u64 = parts.iter().map(|part| part.stored_len).sum();
     ensure!(stored_len == number("Size")?, "the parts of a version do not add up to its size");
     let data_directory = parse_uuid(field(object, "DDir"))?;
+    // The inline flag cannot be used: a copy may inherit it although it has a part file, or lose it although it has none.
+    version.inline = (parts.len() == 1).then_some(0..0);
     version.write.content =
-        WrittenContent::Object(ObjectLayout { data_directory, data_shards, parity_shards, parts, encoding });
-    version.shard_index = shard - 1;
-    version.inline = (internal_value(object, "-inline-data") == Some(b"true")).then_some(0..0);
+        WrittenContent::Object(ObjectLayout { data_directory, data_shards, shard_of_slot, parts, encoding });
     version.attributes = VersionAttributes {
         headers: parse_headers(field(object, "MetaUsr")).context("a version has invalid metadata")?,
         checksum: internal_value(object, "-crc").unwrap_or_default().to_vec(),
@@ -248,6 +247,14 @@ fn parse_object(object: &ValueRef<'_>, version: &mut DriveVersion) -> Result<()>
         is_purged: is_purged(object),
     };
     Ok(())
+}
+
+/// Parses a list that has each number from 1 to `width` once, and counts from 0 instead.
+fn parse_distribution(list: &ValueRef<'_>, width: usize) -> Option<Vec<u8>> {
+    let parse_shard = |number: &ValueRef<'_>| u8::try_from(number.as_u64()?).ok()?.checked_sub(1);
+    let shards: Vec<u8> = elements(list).iter().map(parse_shard).collect::<Option<_>>()?;
+    let has_shard = |shard| shards.iter().any(|other| usize::from(*other) == shard);
+    (shards.len() == width && (0..width).all(has_shard)).then_some(shards)
 }
 
 fn parse_parts(object: &ValueRef<'_>, encoding: ObjectEncoding) -> Option<Vec<PartLayout>> {

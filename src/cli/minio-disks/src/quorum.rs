@@ -1,7 +1,8 @@
 //! Decides which versions of a key exist when the drives of an erasure set disagree. No I/O.
 //!
 //! MinIO acknowledges a change once more than half of the drives have it, and reads an object once as many drives agree
-//! as it has data shards, which is at least half. So drives that missed a deletion are always too few to undo it.
+//! as it has data shards, which is at least half. So drives that missed a deletion are always fewer than half. A version
+//! that at least half of the drives have is therefore never dropped, even if they are too few to read it.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -27,7 +28,6 @@ struct WriteVotes {
 pub struct ShardHolder {
     /// The drive's index among the members of its set.
     pub member: usize,
-    pub shard_index: usize,
     /// See [`DriveVersion::inline`].
     pub inline: Option<Range<u64>>,
 }
@@ -45,12 +45,12 @@ impl VersionTally {
     /// Counts the versions of one drive, which come newest first.
     pub fn add_drive(&mut self, member: usize, versions: Vec<DriveVersion>) {
         for (position, version) in versions.into_iter().rev().enumerate() {
-            let DriveVersion { write, attributes, shard_index, inline } = version;
+            let DriveVersion { write, attributes, inline } = version;
             let votes = self.writes.entry(write).or_insert_with(|| WriteVotes { position, ..WriteVotes::default() });
             if votes.holders.last().is_some_and(|holder| holder.member == member) {
                 continue;
             }
-            votes.holders.push(ShardHolder { member, shard_index, inline });
+            votes.holders.push(ShardHolder { member, inline });
             match votes.attributes.iter_mut().find(|(other, _)| *other == attributes) {
                 Some((_, count)) => *count += 1,
                 None => votes.attributes.push((attributes, 1)),
@@ -70,9 +70,8 @@ impl VersionTally {
                 WrittenContent::DeleteMarker | WrittenContent::UnknownFormat => half,
             };
             let certain_holders = holders.iter().filter(|holder| !silent_members.contains(&holder.member)).count();
-            let may_be_acknowledged =
-                certain_holders + silent_members.len() + missing_drives >= read_quorum.max(majority);
-            if holders.len() >= read_quorum || may_be_acknowledged {
+            let may_be_acknowledged = certain_holders + silent_members.len() + missing_drives >= majority;
+            if holders.len() >= half || may_be_acknowledged {
                 let attributes = attributes.into_iter().max_by_key(|(_, count)| *count);
                 let attributes = attributes.filter(|(_, count)| *count >= half && holders.len() >= read_quorum);
                 let attributes = attributes.map(|(attributes, _)| attributes);
@@ -96,12 +95,22 @@ mod tests {
         let layout = ObjectLayout {
             data_directory: Uuid::default(),
             data_shards,
-            parity_shards,
+            shard_of_slot: (0..(data_shards + parity_shards) as u8).collect(),
             parts: Vec::new(),
             encoding: ObjectEncoding::Plain,
         };
         let write = WriteRecord { id: Uuid::default(), modified_ns: time, content: WrittenContent::Object(layout) };
-        DriveVersion { write, attributes: VersionAttributes::default(), shard_index: 0, inline: None }
+        DriveVersion { write, attributes: VersionAttributes::default(), inline: None }
+    }
+
+    #[test]
+    fn a_version_on_at_least_half_of_the_drives_is_named_even_if_it_cannot_be_read() {
+        for (holders, expected) in [(3, None), (4, Some(false)), (5, Some(false)), (6, Some(true))] {
+            let mut tally = VersionTally::default();
+            (0..holders).for_each(|member| tally.add_drive(member, vec![object_version(1, 6, 2)]));
+            let elected = tally.elect(8, 0, &HashSet::new());
+            assert_eq!(elected.first().map(|version| version.attributes.is_some()), expected, "{holders}");
+        }
     }
 
     /// Applies overwrites, changes of tags and deletions to just enough drives, and then loses some of them.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use highway::{HighwayHash, HighwayHasher, Key};
+use md5::{Digest, Md5};
 
 use crate::drive::FileStamp;
 use crate::erasure::reconstruct_shard;
@@ -30,15 +31,31 @@ pub struct PartBlocks {
     unread: io::Cursor<Vec<u8>>,
     /// Whether a block needed parity.
     pub has_reconstructed: bool,
+    /// Whether each block is also compared with the shards that it does not need.
+    checks_parity: bool,
+    /// Whether that comparison has confirmed every block so far; see [`crate::Evidence::Parity`].
+    pub is_confirmed_by_parity: bool,
+    /// If set, receives each block.
+    pub md5: Option<Md5>,
 }
 
 impl PartBlocks {
-    pub fn new(object: Arc<StoredObject>, part: PartLayout, first_block: u64) -> Self {
+    pub fn new(object: Arc<StoredObject>, part: PartLayout, first_block: u64, checks_parity: bool) -> Self {
         let files = object.shards.iter().map(|_| None).collect();
-        Self { object, part, next_block: first_block, files, unread: io::Cursor::default(), has_reconstructed: false }
+        Self {
+            object,
+            part,
+            next_block: first_block,
+            files,
+            unread: io::Cursor::default(),
+            has_reconstructed: false,
+            checks_parity,
+            is_confirmed_by_parity: checks_parity,
+            md5: None,
+        }
     }
 
-    /// Returns the next block, or `None` after the last. Reads parity only in place of data that is missing or damaged.
+    /// Returns the next block, or `None` after the last. Parity replaces data that is missing or damaged.
     pub fn read_next_block(&mut self) -> Result<Option<Vec<u8>>> {
         let block_len = self.part.stored_len.saturating_sub(self.next_block * BLOCK_LEN).min(BLOCK_LEN) as usize;
         if block_len == 0 {
@@ -51,14 +68,12 @@ impl PartBlocks {
         let mut block = vec![0; shard_len * data_shards];
         let mut indexes: Vec<u8> = Vec::new();
         let mut last_failure = String::new();
-        for (position, location) in object.shards.iter().enumerate() {
-            let index = location.index as u8;
-            let Some(shard) = block.chunks_exact_mut(shard_len).nth(indexes.len()) else { break };
-            if indexes.contains(&index) {
-                continue;
-            }
+        let mut unused_shards = object.shards.iter().enumerate();
+        while let Some(shard) = block.chunks_exact_mut(shard_len).nth(indexes.len())
+            && let Some((position, location)) = unused_shards.next()
+        {
             match self.read_verified_shard(position, shard) {
-                Ok(()) => indexes.push(index),
+                Ok(()) => indexes.push(location.index),
                 Err(error) => last_failure = format!(" ({}: {error:#})", location.drive.path.display()),
             }
         }
@@ -70,11 +85,28 @@ impl PartBlocks {
                 indexes.len()
             );
         }
+        if self.checks_parity {
+            let known: Vec<_> = indexes.iter().copied().zip(block.chunks_exact(shard_len)).collect();
+            let mut spare = vec![0; shard_len];
+            let mut agreeing = 0;
+            for (position, location) in unused_shards {
+                if self.read_verified_shard(position, &mut spare).is_ok() {
+                    ensure!(
+                        spare == reconstruct_shard(location.index, &known),
+                        "the shards of part {} contradict its parity; restore it from a backup",
+                        self.part.number
+                    );
+                    agreeing += 1;
+                }
+            }
+            self.is_confirmed_by_parity &= agreeing >= 2;
+        }
         if indexes.iter().any(|index| usize::from(*index) >= data_shards) {
             self.has_reconstructed = true;
             block = join_with_reconstructed_shards(&indexes, &block);
         }
         block.truncate(block_len);
+        self.md5.iter_mut().for_each(|md5| md5.update(&block));
         self.next_block += 1;
         Ok(Some(block))
     }
@@ -106,13 +138,16 @@ impl Read for PartBlocks {
 }
 
 fn open_shard(object: &StoredObject, location: &ShardLocation, part: PartLayout) -> Result<(File, Range<u64>)> {
-    let Some((extent, stamp)) = &location.inline else {
-        let path = format!("{}/{}/part.{}", object.directory, object.layout.data_directory, part.number);
-        let file = location.drive.open_file(&path).with_context(|| format!("part.{}", part.number))?;
-        let len = file.metadata()?.len();
-        return Ok((file, 0..len));
+    let path = format!("{}/{}/part.{}", object.directory, object.layout.data_directory, part.number);
+    // An inline shard beside a part file is left over from an earlier null version.
+    let (extent, stamp) = match (location.drive.open_file(&path), &location.inline) {
+        (Err(error), Some(inline)) if error.kind() == io::ErrorKind::NotFound => inline,
+        (file, _) => {
+            let file = file.with_context(|| format!("part.{}", part.number))?;
+            let len = file.metadata()?.len();
+            return Ok((file, 0..len));
+        }
     };
-    ensure!(object.layout.parts.len() == 1, "an object with several parts is marked as inline");
     let file = location.drive.open_file(&format!("{}/{METADATA_FILE}", object.directory))?;
     // The position could now be that of another version's shard, whose checksum is right too.
     ensure!(FileStamp::of(&file)? == *stamp, "{METADATA_FILE} has changed; stop MinIO");

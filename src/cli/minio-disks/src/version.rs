@@ -1,10 +1,11 @@
 //! The versions of a key, as the drives have agreed on them.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::checksum::StoredChecksum;
 use crate::drive::{Drive, FileStamp};
+use crate::evidence::VerifiedContent;
 use crate::layout::IMPORT_OVER_S3;
 use crate::metadata::{ObjectEncoding, ObjectLayout, VersionAttributes};
 
@@ -33,14 +34,18 @@ pub struct StoredObject {
     pub(crate) layout: ObjectLayout,
     pub(crate) attributes: VersionAttributes,
     pub(crate) shards: Vec<ShardLocation>,
+    /// Whether the operator has said that MinIO ran with `--no-compat`.
+    pub(crate) may_have_random_etag: bool,
+    /// Set by the first read of the whole content that succeeds.
+    pub(crate) verified: OnceLock<VerifiedContent>,
 }
 
 /// The place of one shard of each block.
 pub struct ShardLocation {
     pub drive: Arc<Drive>,
     /// Counted from 0. The data shards come first.
-    pub index: usize,
-    /// The position in `xl.meta`, and the state of that file to which it applies. `None` for part files.
+    pub index: u8,
+    /// The position in `xl.meta`, and the state of that file to which it applies. A part file takes precedence.
     pub inline: Option<(Range<u64>, FileStamp)>,
 }
 
@@ -63,6 +68,11 @@ impl StoredObject {
     pub fn header_text(&self, name: &str) -> &str {
         let header = self.headers().iter().find(|(other, _)| other == name);
         header.and_then(|(_, value)| str::from_utf8(value).ok()).unwrap_or_default()
+    }
+
+    /// The ETag, without quotes.
+    pub fn etag(&self) -> &str {
+        self.header_text("etag")
     }
 
     /// Returns the S3 checksum, if the object was uploaded with one.

@@ -2,6 +2,7 @@
 //!
 //! A key's directory can also hold longer keys, such as `data/part-1` in that of `data`. MinIO does not list those.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use crate::metadata::{LEGACY_METADATA_FILE, METADATA_FILE};
 
 /// S3's limit on a key, in bytes. It also limits the depth of the walk.
 const MAX_KEY_LEN: usize = 1024;
+const MAX_STRAY_FILES: usize = 1_000;
 
 /// A key or an unreadable folder on one drive.
 pub enum WalkFinding {
@@ -41,8 +43,8 @@ pub struct DriveWalk {
     pub temporary_directory: PathBuf,
     /// How many names of a directory are sorted in memory.
     pub names_in_memory: usize,
-    /// Receives the first file that MinIO did not write.
-    pub stray_file: Arc<Mutex<Option<PathBuf>>>,
+    /// Receives the files that MinIO did not write; see [`crate::UnservedFiles::stray_files`].
+    pub stray_files: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl DriveWalk {
@@ -107,7 +109,9 @@ impl DriveWalk {
                 }
                 DirectoryEntry::File(name) if is_written_by_minio(&name) => {}
                 DirectoryEntry::File(name) => {
-                    self.stray_file.lock().get_or_insert_with(|| self.drive.path.join(&path).join(name));
+                    let mut files = self.stray_files.lock();
+                    let is_full = files.len() >= MAX_STRAY_FILES;
+                    files.insert(if is_full { String::new() } else { format!("{prefix}{name}") });
                 }
             }
             Ok(())
@@ -143,7 +147,7 @@ mod tests {
                 bucket: "bucket".to_owned(),
                 temporary_directory: std::env::temp_dir(),
                 names_in_memory,
-                stray_file: Arc::default(),
+                stray_files: Arc::default(),
             };
             let mut found = Vec::new();
             let mut report = |finding: WalkFinding| {
@@ -152,7 +156,7 @@ mod tests {
             };
             walk.run(&mut report).unwrap();
             assert_eq!(found, keys);
-            assert_eq!(*walk.stray_file.lock(), Some(top.path().join("bucket/b/notes.txt")));
+            assert!(walk.stray_files.lock().iter().eq(["b/notes.txt"]));
         }
     }
 }

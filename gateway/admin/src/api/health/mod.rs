@@ -87,6 +87,7 @@ pub(super) struct ClusterObservation {
     /// `None` in the periodic report for the metrics, which must cause no scans.
     space: Option<SpaceMeasurement>,
     minio_files: Option<MinioFiles>,
+    import_warnings: Vec<String>,
 }
 
 /// Returns the cluster's health report.
@@ -144,6 +145,7 @@ async fn gather_health_report(
         backup,
         has_unchecked_keys,
         minio_files: gateway.space_cache().minio_files(),
+        import_warnings: gateway.space_cache().import_warnings(),
         ..observation?
     };
     observation.gateway_problems.extend(gateway.missing_master_key_problems());
@@ -251,6 +253,7 @@ impl ClusterObservation {
             deleted_buckets: None,
             space: None,
             minio_files: None,
+            import_warnings: Vec::new(),
         }
     }
 }

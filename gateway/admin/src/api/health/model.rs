@@ -114,6 +114,7 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         layout::layout_warnings(map),
         damage::file_system_warnings(observation),
         backup_warnings(observation),
+        observation.import_warnings.clone(),
         minio_warnings(observation),
     ]
     .concat();
@@ -204,8 +205,8 @@ fn minio_warnings(observation: &ClusterObservation) -> Vec<String> {
     let changed = "MinIO's files have changed since the import, and Cairn does not have those changes; see \
                    docs/guide/migration.md";
     let incomplete = format!(
-        "the import from MinIO ended with {}, so MinIO's files may hold data that Cairn lacks; `cairn import minio \
-         --dry-run` with their directories names it",
+        "the import from MinIO ended with {}, so MinIO's files may hold data that Cairn lacks; `cairn import \
+         verify` with their directories names it",
         count_with_noun(files.accepted_failures, "failure", "failures")
     );
     let warnings = [files.has_changed.then(|| changed.to_owned()), (files.accepted_failures > 0).then_some(incomplete)];

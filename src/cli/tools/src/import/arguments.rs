@@ -2,13 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{AdminEndpoint, LOCAL_URL};
 use cairn_cli_common::place::{looks_remote, parse_bucket_name};
 use cairn_cli_common::ranges::expand_directory_ranges;
 use cairn_cli_minio_disks::SYSTEM_DIRECTORY;
 use clap::{Arg, Args, Subcommand};
+
+use super::give_up::GivenUpName;
 
 pub(super) const DEFAULT_WORKERS: u16 = 16;
 
@@ -29,6 +31,8 @@ pub enum ImportKind {
     /// The source keys must be allowed to read each bucket's settings, and every version with its tags. Object Lock
     /// also needs s3:GetObjectRetention and s3:GetObjectLegalHold. A version whose locks cannot be read is not copied.
     ///
+    /// Exits with 0 only if the target has every version that the source lists, except those named with --give-up.
+    ///
     /// Notifications and lifecycle rules are applied at the end of the first run, so only later runs trigger events. A
     /// storage class that the server's --storage-class does not list becomes STANDARD.
     ///
@@ -48,6 +52,60 @@ pub enum ImportKind {
     /// If a policy or group is rejected, its users are skipped. Those from an earlier run keep their old permissions,
     /// unless --overwrite is given, which disables them.
     Minio(ImportOptions),
+    /// Check whether MinIO's data directories can be deleted. Changes nothing.
+    ///
+    /// Reads Cairn's copy of every version, and checks it against MinIO's ETag, or else against MinIO's files. Exits with 0
+    /// only if every version is in Cairn, and the directories hold no files of other programs. A version that a client has
+    /// deleted or overwritten in Cairn is only in MinIO, so give it up by name.
+    Verify {
+        #[command(flatten)]
+        options: AuditOptions,
+        #[command(flatten)]
+        give_up: GiveUpOption,
+    },
+    /// Correct the versions that an import from MinIO's data directories stored with wrong bytes.
+    ///
+    /// Each keeps its version ID, position, time, metadata, tags and locks. No version is added or deleted, so what
+    /// clients have changed in Cairn stays as it is. Needs cluster level 8; below that, it names the versions and exits
+    /// with 1.
+    Repair(AuditOptions),
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct GiveUpOption {
+    /// Succeed even if this data stays only in the source: BUCKET, BUCKET/KEY or BUCKET/PREFIX*. May be repeated.
+    #[arg(long = "give-up", value_name = "NAME")]
+    pub names: Vec<GivenUpName>,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("endpoint", describe_target_endpoint))]
+pub struct AuditOptions {
+    /// The data directories of a stopped MinIO: all drives of all pools, such as '/data{1...4}'.
+    #[arg(value_name = "DIR", required = true)]
+    directories: Vec<PathBuf>,
+    #[arg(long, help = NO_COMPAT_HELP)]
+    pub no_compat: bool,
+    /// Number of objects to check concurrently.
+    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_WORKERS, value_parser = clap::value_parser!(u16).range(1..))]
+    pub workers: u16,
+    #[command(flatten)]
+    pub endpoint: AdminEndpoint,
+}
+
+const NO_COMPAT_HELP: &str = "MinIO ran with --no-compat: accept content in its directories that differs from its ETag, and count it as unverified";
+
+impl AuditOptions {
+    /// # Errors
+    /// A range is malformed, or an argument is a URL.
+    pub(super) fn expand_directories(&self) -> Result<Vec<PathBuf>> {
+        let mut directories = Vec::new();
+        for argument in &self.directories {
+            ensure!(!looks_remote(&argument.to_string_lossy()), "name MinIO's data directories, not its URL");
+            directories.extend(expand_directory_ranges(argument)?);
+        }
+        Ok(directories)
+    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -69,6 +127,10 @@ pub struct ImportOptions {
     /// listed version, its bucket fails: save the object by other means, remove it, and repeat the import.
     #[arg(long)]
     pub seaweedfs: bool,
+    #[arg(long, help = NO_COMPAT_HELP)]
+    pub no_compat: bool,
+    #[command(flatten)]
+    pub give_up: GiveUpOption,
     /// Number of objects to copy concurrently.
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_WORKERS, value_parser = clap::value_parser!(u16).range(1..))]
     pub workers: u16,
@@ -95,7 +157,8 @@ pub struct ImportOptions {
     /// user's bucket.
     #[arg(long)]
     pub any_owner: bool,
-    /// Compare listings only. Saves three to five requests per version, but misses changes to metadata, tags and locks.
+    /// Compare listings only. Saves three to five requests per version, but misses changes to metadata, tags, locks
+    /// and annotations.
     ///
     /// "Not copied" then covers only the versions that this run copied.
     #[arg(long)]
@@ -106,20 +169,22 @@ pub struct ImportOptions {
     /// Show what would be imported and deleted, without changing either store.
     ///
     /// Lists up to 100 changes of each kind, and exits with 1 if something would fail. It cannot find unreadable
-    /// objects, attributes that a copy would lack, or policies and settings that Cairn would reject.
+    /// objects, attributes that a copy would lack, or policies and settings that Cairn would reject. With --repair and
+    /// MinIO's directories, it also exits with 1 if any version would be copied or repaired.
     #[arg(long, conflicts_with = "report")]
     pub dry_run: bool,
     /// After importing, compare every version in both stores. Write the result to FILE and its signature to FILE.sig.
     ///
     /// Each version gets a line of JSON, with "difference" if its copy is missing or unreadable, or has other content,
-    /// metadata, tags or locks. Of bucket settings, only policies are compared. The last line has the totals, and
-    /// "complete" is true if nothing differs or failed. An incomplete report is also signed, and exits with 1.
+    /// metadata, tags, locks or annotations. Of bucket settings, only policies are compared. The last line has the totals.
+    /// There, "complete_as_seen" is true if nothing differs or failed; otherwise the report is also signed, and exits with 1.
+    /// "complete" also needs "not_seen" to be empty, which names what the source may have without showing it.
     #[arg(long, value_name = "FILE", requires = "signing_key")]
     pub report: Option<PathBuf>,
     /// Private key (ECDSA P-256, PEM) that signs the report.
     #[arg(long, value_name = "FILE", requires = "report")]
     pub signing_key: Option<PathBuf>,
-    /// For the report, read and hash all versions in both stores, not only those whose ETags differ.
+    /// For the report, read and hash all versions in both stores, not only those that their ETags do not confirm.
     #[arg(long, requires = "report")]
     pub read_all: bool,
     #[command(flatten)]

@@ -14,6 +14,9 @@ use super::treatment::SettingProbe;
 const ACCESS_GRANTING_SETTINGS: [(SettingProbe, &str); 2] =
     [(SettingProbe::new("policy", "\"Allow\""), "policy"), (SettingProbe::new("acl", "</Grant><Grant>"), "ACL")];
 
+pub const UNLISTED_BUCKETS_NOTE: &str =
+    "any buckets that the source does not list for these keys; name them to import them";
+
 /// Returns the buckets to import: those in `requested`, which must exist, or else all that the source lists.
 pub async fn select_for_import(source: &RemoteStore, requested: &[String]) -> Result<Vec<String>> {
     let url = source.endpoint();

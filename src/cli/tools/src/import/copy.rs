@@ -3,32 +3,33 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use anyhow::{Context, Result, anyhow};
-use cairn_cli_common::store::{RemoteRequest, RemoteStore, ThrottleBackoff, for_each_xml_child, s3_error_code};
+use anyhow::{Result, ensure};
+use cairn_cli_common::store::{RemoteRequest, RemoteStore, ThrottleBackoff, s3_error_code};
+use cairn_cli_minio_disks::{Evidence, VerifiedContent};
+use cairn_gateway_protocol::lineage::{self, IMPORT_REPLACES_HEADER};
 use cairn_gateway_remote::is_transport_error;
-use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use time::{Duration, OffsetDateTime};
 
 use super::attributes::VersionRef;
-use super::disks::DiskSource;
+use super::counts::ImportTotals;
+use super::disks::{DiskSource, UnreadableOnDisk};
+use super::evidence::EvidenceTotals;
 use super::extras::{ImportedChecksum, OptionalAttributes, STORAGE_CLASS_HEADER, checksum_mode_headers};
 use super::list::RemoteVersion;
 use super::locks::ImportedRetention;
 use super::omissions::ImportOmissions;
+use super::parts::{CompletedUpload, PartsUpload};
 use super::preserve::PreservationSupport;
 use super::relay::{RelayedBody, response_etag};
-
-/// Number of parts of one object that are copied concurrently.
-const CONCURRENT_PARTS: usize = 4;
+use super::settings;
+use super::stores::ImportSource;
 
 /// Maximum size in bytes of an object that S3 accepts in a single PUT.
 const MAX_PUT_LEN: u64 = 5 << 30;
-
-/// Minimum size in bytes of every part but the last.
-const MIN_PART_LEN: u64 = 5 << 20;
 
 /// Length of the placeholder retention, which keeps a copy from getting the target bucket's default retention. That
 /// default may be irrevocable, and S3 applies it to every version written without a retention. The copy therefore gets
@@ -52,12 +53,12 @@ impl OverwriteGuard {
         }
     }
 
-    fn if_match(etag: &str) -> Option<Self> {
+    pub fn if_match(etag: &str) -> Option<Self> {
         let value = HeaderValue::try_from(format!("\"{}\"", etag.trim_matches('"'))).ok()?;
         Some(Self { name: header::IF_MATCH, value })
     }
 
-    fn header(&self) -> (HeaderName, HeaderValue) {
+    pub fn header(&self) -> (HeaderName, HeaderValue) {
         (self.name.clone(), self.value.clone())
     }
 }
@@ -83,10 +84,16 @@ pub struct BucketPair {
     pub avoids_default_retention: bool,
     /// Whether the target bucket encrypts new objects by default.
     pub target_encrypts: bool,
+    /// Whether either bucket uses SSE-KMS, whose ETags are not MD5 hashes and cannot be compared.
+    pub has_opaque_etags: bool,
     pub preservation: PreservationSupport,
+    /// Cleared once the source has turned out not to support annotations.
+    pub source_may_have_annotations: Arc<AtomicBool>,
     /// The storage classes that the target has rejected.
     pub rejected_classes: Arc<Mutex<BTreeSet<String>>>,
     pub omissions: Arc<ImportOmissions>,
+    /// Counts the versions that are written.
+    pub evidence: Arc<Mutex<EvidenceTotals>>,
 }
 
 /// The attributes of a version, prepared for writing its copy.
@@ -100,12 +107,47 @@ struct PreparedCopy {
     dropped_locks: Vec<String>,
 }
 
-struct SourcePart {
-    len: u64,
-    checksum: Option<ImportedChecksum>,
-}
-
 impl BucketPair {
+    /// Returns a pair of buckets without locks or encryption, whose target does not exist.
+    pub fn new(source: &ImportSource, target: &Arc<RemoteStore>, bucket: &str, counts: &ImportTotals) -> Self {
+        Self {
+            source: source.store.clone(),
+            disks: source.disks.clone(),
+            target: target.clone(),
+            bucket: bucket.to_owned(),
+            target_exists: false,
+            is_seaweedfs: false,
+            target_has_locks: false,
+            source_has_locks: false,
+            avoids_default_retention: false,
+            target_encrypts: false,
+            has_opaque_etags: false,
+            preservation: PreservationSupport::Unknown,
+            source_may_have_annotations: Arc::default(),
+            rejected_classes: Arc::default(),
+            omissions: counts.omissions.clone(),
+            evidence: counts.evidence.clone(),
+        }
+    }
+
+    /// Returns a pair that suffices to check and repair the copies in an existing bucket.
+    ///
+    /// # Errors
+    /// The target refuses to show the bucket or its encryption.
+    pub async fn probe_existing(
+        source: &ImportSource,
+        target: &Arc<RemoteStore>,
+        bucket: &str,
+        counts: &ImportTotals,
+    ) -> Result<Self> {
+        Ok(Self {
+            target_exists: true,
+            has_opaque_etags: settings::uses_sse_kms(target, bucket).await?,
+            preservation: PreservationSupport::probe(target, bucket).await?,
+            ..Self::new(source, target, bucket, counts)
+        })
+    }
+
     pub fn source_version<'a>(&'a self, key: &'a str, version_id: &'a str) -> VersionRef<'a> {
         VersionRef { store: &self.source, bucket: &self.bucket, key, version_id, may_hide_locks: self.source_has_locks }
     }
@@ -152,13 +194,9 @@ impl BucketPair {
             self.target.send_with_retries(&request, b"").await?;
             return Ok(OverwriteGuard::for_target_versions(&[]));
         }
-        let parts = version.etag.split_once('-').and_then(|(_, count)| count.parse::<u32>().ok());
-        match parts {
-            Some(count) if version.size > 0 => self.copy_parts(key, version, count, guard).await,
-            None if version.size > MAX_PUT_LEN => {
-                self.copy_parts(key, version, u32::try_from(version.size >> 30)? + 1, guard).await
-            }
-            _ => self.copy_whole(key, version, guard).await,
+        match part_count_for_copy(version)? {
+            Some(count) => self.copy_parts(key, version, count, guard).await,
+            None => self.copy_whole(key, version, guard).await,
         }
     }
 
@@ -176,7 +214,7 @@ impl BucketPair {
             // The ETag differs from the listed one if the object was replaced meanwhile.
             let read = Some(response_etag(&response)).filter(|etag| !etag.is_empty()).unwrap_or(&version.etag);
             let read = RemoteVersion { etag: read.to_owned(), ..version.clone() };
-            // An empty multipart object is copied in one piece, which cannot have the checksum of its parts.
+            // A copy in one piece cannot have the checksum of parts.
             let checksum =
                 prepared.extras.checksum.clone().filter(|sum| sum.parts.is_none() && !version.etag.contains('-'));
             let (mut headers, class) = self.headers_with_storage_class(&prepared)?;
@@ -192,6 +230,9 @@ impl BucketPair {
                 put => relayed.prefer_read_error(put)?,
             };
             self.clear_placeholder_and_note_losses(key, prepared, class, checksum, put.headers()).await;
+            // A read of a whole object from MinIO's directories ends only if it is verified, so this just counts.
+            let evidence = self.verify_sent_bytes(key, &read, &hex::encode(relayed.md5()), &[version.size]).await?;
+            self.evidence.lock().add(evidence);
             return Ok(self.record_omissions_and_build_guard(
                 key,
                 &read,
@@ -208,106 +249,58 @@ impl BucketPair {
         count: u32,
         guard: Option<&OverwriteGuard>,
     ) -> Result<Option<OverwriteGuard>> {
-        let mut parts = self.fetch_or_guess_source_parts(key, version, count).await;
-        let head = RemoteRequest { method: Method::HEAD, ..self.source_get_request(key, version, &[], None) };
-        let head = self.source.send_with_retries(&head, b"").await?;
-        let prepared = self.read_attributes_for_copy(key, version, head.headers()).await?;
-        let checksum = choose_checksum_and_clear_unused(prepared.extras.checksum.as_ref(), &mut parts);
-        let (create_response, class) = loop {
-            let (mut headers, class) = self.headers_with_storage_class(&prepared)?;
-            headers.extend(checksum.iter().flat_map(ImportedChecksum::upload_headers));
-            let query = vec![("uploads", String::new())];
-            let begin = RemoteRequest { method: Method::POST, bucket: &self.bucket, key, query, headers };
-            match self.target.send_with_retries(&begin, b"").await {
+        let (head, upload) = PartsUpload::plan(self, key, version, count).await?;
+        let prepared = self.read_attributes_for_copy(key, version, &head).await?;
+        let (upload_id, class) = loop {
+            let (headers, class) = self.headers_with_storage_class(&prepared)?;
+            match upload.create(headers).await {
                 Err(error) if self.record_if_class_rejected(&error, class.as_deref()) => {}
-                create_response => break (create_response?.bytes().await?, class),
+                upload_id => break (upload_id?, class),
             }
         };
-        let mut upload_id = String::new();
-        for_each_xml_child(&create_response, "InitiateMultipartUploadResult", |name, reader| {
-            if name == "UploadId" {
-                upload_id = reader.read_text_and_leave()?
-            } else {
-                reader.skip_element()?
-            }
-            Ok(())
-        })?;
-        let mut conditions: HeaderMap = guard.map(OverwriteGuard::header).into_iter().collect();
-        conditions.extend(checksum.as_ref().filter(|sum| sum.parts.is_none()).and_then(ImportedChecksum::header));
-        conditions.extend(self.preservation.etag_header(version, Some(parts.len())));
-        let result = self.copy_parts_and_complete(key, version, &upload_id, &parts, conditions).await;
-        if result.is_err() {
-            let query = vec![("uploadId", upload_id)];
-            let abort =
-                RemoteRequest { method: Method::DELETE, bucket: &self.bucket, key, query, ..RemoteRequest::default() };
-            let _ = self.target.send_with_retries(&abort, b"").await;
-        }
-        let (guard, response) = result?;
-        self.clear_placeholder_and_note_losses(key, prepared, class, checksum, &response).await;
-        Ok(guard)
+        let conditions = guard.map(OverwriteGuard::header).into_iter().collect();
+        let CompletedUpload { etag, headers } = upload.complete_or_abort(upload_id, conditions).await?;
+        self.clear_placeholder_and_note_losses(key, prepared, class, upload.checksum, &headers).await;
+        Ok(self.record_omissions_and_build_guard(key, version, &etag, &headers))
     }
 
-    /// Uploads the parts, and completes the upload with `headers`.
-    async fn copy_parts_and_complete(
+    /// Writes the bytes of `version` into the existing version `copy`, and returns the ETag that it then has.
+    ///
+    /// # Errors
+    /// As [`Self::copy_version_or_marker`]. `PreconditionFailed` means that the target no longer has `copy`.
+    pub async fn replace_content(&self, key: &str, version: &RemoteVersion, copy: &RemoteVersion) -> Result<String> {
+        let (_, upload) = PartsUpload::plan(self, key, version, part_count_for_copy(version)?.unwrap_or(1)).await?;
+        let mut headers = HeaderMap::new();
+        lineage::insert_header(&mut headers, IMPORT_REPLACES_HEADER, format!("{} {}", copy.id, copy.etag));
+        let upload_id = upload.create(headers.clone()).await?;
+        Ok(upload.complete_or_abort(upload_id, headers).await?.etag)
+    }
+
+    /// Returns what confirms the bytes that were sent, given the ETag that follows from them and the lengths of their parts.
+    ///
+    /// # Errors
+    /// They come from MinIO's directories, and contradict the evidence there.
+    pub async fn verify_sent_bytes(
         &self,
         key: &str,
         version: &RemoteVersion,
-        upload_id: &str,
-        parts: &[SourcePart],
-        headers: HeaderMap,
-    ) -> Result<(Option<OverwriteGuard>, HeaderMap)> {
-        let mut offset = 0;
-        let ranges = parts.iter().zip(1u32..).map(|(part, number)| {
-            offset += part.len;
-            (number, offset - part.len, part.len, part.checksum.clone())
-        });
-        let ranges: Vec<_> = ranges.collect();
-        let parts = futures::stream::iter(ranges).map(|(number, first, len, checksum)| async move {
-            let mut backoff = ThrottleBackoff::default();
-            loop {
-                let range = Some((first, first + len - 1));
-                let response =
-                    self.source.send_expecting_len(&self.source_get_request(key, version, &[], range), len).await;
-                // Rewrite the source's precondition failure, so that it is not mistaken for the target's.
-                let response = response.map_err(|error| match s3_error_code(&error) {
-                    Some("PreconditionFailed" | "412 Precondition Failed") => {
-                        anyhow!("the source object was replaced while it was being read")
-                    }
-                    _ => error,
-                })?;
-                let (body, relayed) = RelayedBody::start(response);
-                let query = vec![("partNumber", number.to_string()), ("uploadId", upload_id.to_owned())];
-                let headers = checksum.as_ref().and_then(ImportedChecksum::header).into_iter().collect();
-                let request = RemoteRequest { method: Method::PUT, bucket: &self.bucket, key, query, headers };
-                let put = match self.target.send_streaming(request, len, body).await {
-                    Err(error) if backoff.wait_if_throttled(&error).await => continue,
-                    put => relayed.prefer_read_error(put)?,
-                };
-                let etag = relayed.verify_put_etag(&put)?;
-                let sum = checksum.as_ref().map(ImportedChecksum::to_xml_element).unwrap_or_default();
-                return anyhow::Ok(format!(
-                    "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag>{sum}</Part>"
-                ));
-            }
-        });
-        let parts: Vec<String> = parts.buffered(CONCURRENT_PARTS).try_collect().await?;
-        let document = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
-        let query = vec![("uploadId", upload_id.to_owned())];
-        let complete = RemoteRequest { method: Method::POST, bucket: &self.bucket, key, query, headers };
-        let completion = self.target.send_with_retries(&complete, document.as_bytes()).await?;
-        let response = completion.headers().clone();
-        let completion = completion.bytes().await?;
-        // A slow completion gets status 200 before it finishes, so the body may still be an error.
-        let mut etag = String::new();
-        for_each_xml_child(&completion, "CompleteMultipartUploadResult", |name, reader| {
-            if name == "ETag" {
-                etag = reader.read_text_and_leave()?
-            } else {
-                reader.skip_element()?
-            }
-            Ok(())
-        })?;
-        Ok((self.record_omissions_and_build_guard(key, version, etag.trim_matches('"'), &response), response))
+        sent_etag: &str,
+        part_lens: &[u64],
+    ) -> Result<Evidence> {
+        let disks = match &self.disks {
+            _ if sent_etag == version.etag => return Ok(Evidence::ETag),
+            None => return Ok(Evidence::None),
+            Some(disks) => disks,
+        };
+        let verify = async {
+            let object = disks.require_object(&self.bucket, key, &version.id).await?;
+            let has_same_parts = object.part_sizes().eq(part_lens.iter().copied());
+            let VerifiedContent { evidence, computed_etag } = disks.verify(object).await?;
+            let is_comparable = has_same_parts && computed_etag.contains('-') == sent_etag.contains('-');
+            ensure!(!is_comparable || computed_etag == sent_etag, "two reads returned different bytes");
+            Ok(evidence)
+        };
+        verify.await.map_err(|error| UnreadableOnDisk::from(error).into_store_error())
     }
 
     /// Records whether a new copy lacks the time or the ETag of `version`, and returns the guard for the next write.
@@ -352,28 +345,7 @@ impl BucketPair {
         }
     }
 
-    /// Returns the sizes and checksums of a source version's parts. If the source does not report them, guesses the sizes.
-    async fn fetch_or_guess_source_parts(&self, key: &str, version: &RemoteVersion, count: u32) -> Vec<SourcePart> {
-        let fetch_part = |number: u32| async move {
-            let request = self.source_get_request(key, version, &[("partNumber", number.to_string())], None);
-            // For a HEAD, SeaweedFS reports the length of the whole object. Use a GET and leave its body unread.
-            let method = if self.is_seaweedfs { Method::GET } else { Method::HEAD };
-            let head = self.source.send_with_retries(&RemoteRequest { method, ..request }, b"").await?;
-            let len = head.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
-            let len = len.filter(|len| *len > 0).context("the source did not report the length of a part")?;
-            Ok(SourcePart { len, checksum: ImportedChecksum::from_headers(head.headers()) })
-        };
-        let parts: Result<Vec<SourcePart>> =
-            futures::stream::iter(1..=count).map(fetch_part).buffered(8).try_collect().await;
-        if let Ok(parts) = parts
-            && parts.iter().try_fold(0, |sum, part| part.len.checked_add(sum)) == Some(version.size)
-        {
-            return parts;
-        }
-        guess_part_sizes(version.size, count).map(|len| SourcePart { len, checksum: None }).collect()
-    }
-
-    fn source_get_request<'a>(
+    pub fn source_get_request<'a>(
         &'a self,
         key: &'a str,
         version: &RemoteVersion,
@@ -466,45 +438,11 @@ impl BucketPair {
     }
 }
 
-/// Cuts `size` bytes into `count` parts, or into fewer if they would be too small. Prefers equal parts of a whole number
-/// of MiB, as most clients use, because the right guess keeps the ETag in any target.
-fn guess_part_sizes(size: u64, count: u32) -> impl Iterator<Item = u64> {
-    let count = u64::from(count.max(1));
-    let even = size.div_ceil(count).max(MIN_PART_LEN);
-    let len = even.checked_next_multiple_of(1 << 20).filter(|round| size.div_ceil(*round) == count).unwrap_or(even);
-    (0..size.div_ceil(len)).map(move |index| len.min(size - index * len))
-}
-
-/// Returns the source object's checksum if a multipart upload of `parts` can reproduce it. Clears the checksums of the
-/// parts, unless the object's checksum is a composite of them.
-fn choose_checksum_and_clear_unused(
-    object_checksum: Option<&ImportedChecksum>,
-    parts: &mut [SourcePart],
-) -> Option<ImportedChecksum> {
-    let is_composed = object_checksum.is_some_and(|whole| {
-        let is_compatible = |sum: &ImportedChecksum| sum.algorithm == whole.algorithm && sum.parts.is_none();
-        whole.parts == Some(parts.len()) && parts.iter().all(|part| part.checksum.as_ref().is_some_and(is_compatible))
-    });
-    if !is_composed {
-        parts.iter_mut().for_each(|part| part.checksum = None);
-    }
-    object_checksum.filter(|whole| is_composed || whole.is_independent_of_parts()).cloned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn guessed_parts_are_as_many_as_the_etag_states() {
-        for count in [1, 2, 7, 100, 10_000] {
-            for (len, last) in [(MIN_PART_LEN, 1), (MIN_PART_LEN + 7, MIN_PART_LEN), (8_000_000, 12), (64 << 20, 1)] {
-                let size = u64::from(count - 1) * len + last;
-                let parts: Vec<_> = guess_part_sizes(size, count).collect();
-                assert_eq!((parts.len(), parts.iter().sum::<u64>()), (count as usize, size));
-                assert!(parts.iter().rev().skip(1).all(|len| *len >= MIN_PART_LEN));
-            }
-        }
-        assert!(guess_part_sizes(3, 2).eq([3]) && guess_part_sizes(3, 0).eq([3]));
-    }
+/// Returns the number of parts in which a version is copied, or `None` for a single PUT.
+fn part_count_for_copy(version: &RemoteVersion) -> Result<Option<u32>> {
+    Ok(match version.etag.split_once('-').and_then(|(_, count)| count.parse().ok()) {
+        Some(count @ 1..) => Some(count),
+        None if version.size > MAX_PUT_LEN => Some(u32::try_from(version.size >> 30)? + 1),
+        _ => None,
+    })
 }

@@ -19,6 +19,7 @@ pub enum ImportAction {
     Configure,
     Copy,
     Update,
+    Repair,
     Delete,
 }
 
@@ -31,6 +32,7 @@ impl ImportAction {
             Self::Configure => "configure",
             Self::Copy => "copy",
             Self::Update => "update",
+            Self::Repair => "repair",
             Self::Delete => "delete",
         }
     }

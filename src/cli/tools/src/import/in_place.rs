@@ -11,7 +11,7 @@ use cairn_gateway_protocol::xml::XmlElement;
 use futures::future::BoxFuture;
 use http::Method;
 
-use super::arguments::{DEFAULT_WORKERS, ImportOptions};
+use super::arguments::{DEFAULT_WORKERS, GiveUpOption, ImportOptions};
 use super::counts::{FailureLog, ImportTotals};
 use super::deferred_policies::DeferredPolicies;
 use super::disks::DiskSource;
@@ -50,6 +50,11 @@ impl InPlaceImport {
         InPlaceProgress { keys: keys.load(Relaxed), copied_bytes: bytes.load(Relaxed), failures: failed.load(Relaxed) }
     }
 
+    /// The line that counts the copied versions that no evidence confirms, if there are any.
+    pub fn describe_unverified(&self) -> Option<String> {
+        self.counts.evidence.lock().describe_unverified()
+    }
+
     /// Describes the problems that are not failures.
     pub fn problems(&self) -> Vec<String> {
         self.counts.problems.lock().clone()
@@ -67,7 +72,7 @@ impl InPlaceImport {
     #[inline(never)]
     pub fn run(&self, disks: Arc<MinioDisks>, target: RemoteStore) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let source = DiskSource::new(disks, "MinIO's directories".to_owned(), false);
+            let source = Arc::new(DiskSource::for_kept_volume(disks));
             let policies = Arc::new(DeferredPolicies::default());
             let source =
                 ImportSource { deferred_policies: Some(policies.clone()), ..ImportSource::for_disks(source, &target)? };
@@ -95,6 +100,8 @@ fn mirror_options() -> ImportOptions {
         buckets: Vec::new(),
         source_region: String::new(),
         seaweedfs: false,
+        no_compat: false,
+        give_up: GiveUpOption::default(),
         workers: DEFAULT_WORKERS,
         delete: true,
         overwrite: true,

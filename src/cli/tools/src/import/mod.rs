@@ -5,23 +5,30 @@
 //! Requests that either store rejects with 429 or `SlowDown` are retried for about three minutes. `--delete` confirms
 //! with a HEAD request that the source lacks an object before it deletes the copy.
 
+mod annotations;
 mod arguments;
 mod attributes;
+mod audit;
 mod buckets;
 mod consent;
+mod content;
 mod copy;
 mod counts;
 mod deferred_policies;
 mod disks;
 mod dry_run;
+mod evidence;
 mod export;
 mod extras;
+mod give_up;
 mod identities;
 mod in_place;
 mod list;
 mod locks;
+mod matching;
 mod objects;
 mod omissions;
+mod parts;
 mod policy;
 mod preserve;
 mod recognize;
@@ -37,23 +44,22 @@ mod unchanged;
 mod unreadable;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::confirm::{format_count, needs_confirmation};
-use cairn_cli_common::errln;
 use cairn_cli_common::json::print_json_or_text;
 use cairn_cli_common::store::{RemoteStore, StoreProduct, error_status, s3_error_code};
-use cairn_cli_common::terminal::escape_for_terminal;
 use futures::future::BoxFuture;
 use http::StatusCode;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::Semaphore;
 
 pub use self::arguments::ImportArgs;
 use self::arguments::{ImportKind, ImportOptions};
+use self::audit::AuditMode;
+pub use self::audit::{BackgroundRepair, NamedVersions, RepairProgress};
 use self::copy::BucketPair;
 use self::counts::{FailureLog, ImportTotals};
 use self::dry_run::DryRunPlan;
@@ -64,9 +70,10 @@ use self::preserve::PreservationSupport;
 use self::report::SignedImportReport;
 use self::settings::BucketSettingsImporter;
 use self::stores::ImportSource;
+use self::treatment::SettingProbe;
 
 /// Describes, for the summary, what no import copies: S3 offers no way to write it, or the import does not read it.
-const NEVER_COPIED_NOTE: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
+const NEVER_COPIED_NOTE: &str = "the owners of buckets, and the version ids, owners and ACLs of objects";
 
 const HIDDEN_BY_MINIO_NOTE: &str = "any objects that MinIO hides from listings: while an object `data` exists, it does not list \
                                `data/part-1`; see docs/guide/migration.md";
@@ -84,10 +91,16 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     let (mut options, is_minio) = match args.kind {
         Some(ImportKind::Minio(options)) => (options, true),
         Some(ImportKind::S3(options)) => (options, false),
+        Some(ImportKind::Verify { options, give_up }) => {
+            return Box::pin(audit::run_command(AuditMode::Verify, options, give_up.names)).await;
+        }
+        Some(ImportKind::Repair(options)) => {
+            return Box::pin(audit::run_command(AuditMode::Repair, options, Vec::new())).await;
+        }
         None => (args.options, false),
     };
     let report = options.report.as_ref().zip(options.signing_key.as_ref());
-    let report = report.map(|(path, key)| SignedImportReport::create(path, key, options.read_all)).transpose()?;
+    let mut report = report.map(|(path, key)| SignedImportReport::create(path, key, options.read_all)).transpose()?;
     let (source, target) = stores::open_source_and_target(&mut options, is_minio).await?;
     let ImportOptions { buckets, endpoint, .. } = &options;
     let buckets = &buckets::select_for_import(&source.store, buckets).await?;
@@ -99,13 +112,14 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     let counts = Arc::new(ImportTotals {
         dry_run_plan: options.dry_run.then(DryRunPlan::default),
         // A failure that the directories cause will not go away, so each must be named.
-        failure_log: source
-            .disks
-            .is_some()
-            .then(|| FailureLog { takes_only_overflow: true, write: Box::new(print_failure) }),
+        failure_log: source.disks.is_some().then(FailureLog::to_standard_error),
+        given_up: options.give_up.names.clone(),
         ..ImportTotals::default()
     });
     counts.omissions.add(NEVER_COPIED_NOTE);
+    if source.disks.is_none() && options.buckets.is_empty() {
+        counts.omissions.add_unseen(buckets::UNLISTED_BUCKETS_NOTE);
+    }
     if !is_minio {
         counts.omissions.add("users, their keys and their policies");
     }
@@ -113,7 +127,11 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
         counts.omissions.add("the settings of buckets");
     }
     if (options.delete || options.overwrite) && !options.dry_run && needs_confirmation(options.yes) {
-        let preview = Arc::new(ImportTotals { dry_run_plan: Some(DryRunPlan::default()), ..ImportTotals::default() });
+        let preview = Arc::new(ImportTotals {
+            dry_run_plan: Some(DryRunPlan::default()),
+            given_up: counts.given_up.clone(),
+            ..ImportTotals::default()
+        });
         let dry_run = ImportOptions { dry_run: true, ..options.clone() };
         import_all(&source, &target, buckets, &dry_run, is_minio, &preview).await?.1.finish_and_clear();
         consent::confirm_if_destructive(&preview, &target.endpoint(), options.overwrite)?;
@@ -123,17 +141,19 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
     if is_minio || counts.is_from_minio.load(Relaxed) {
         counts.omissions.add_note_if_minio_defaults_off(&target).await;
     }
-    let mut report_totals = None;
-    if let Some(mut report) = report {
+    if let Some(report) = &mut report {
         for pair in &pairs {
             if let Err(error) = report.compare_bucket_and_write_lines(pair, options.workers.into(), &counts, &bar).await
             {
                 counts.record_failure(format!("{}: {error:#}", pair.bucket));
             }
         }
-        let summary = json!({ "source": source.store.endpoint(), "target": target.endpoint(), "buckets": buckets, "with_identities": is_minio });
-        report_totals = Some(report.sign_and_save(summary, &counts)?);
     }
+    if let Some(disks) = &source.disks {
+        disks.record_if_minio_was_active(&counts).await?;
+    }
+    let summary = json!({ "source": source.store.endpoint(), "target": target.endpoint(), "buckets": buckets, "with_identities": is_minio });
+    let report_totals = report.map(|report| report.sign_and_save(summary, &counts)).transpose()?;
     bar.finish_and_clear();
     let mut output = counts.to_json();
     output["compared"] = json!(report_totals);
@@ -154,11 +174,15 @@ async fn run_unboxed(args: ImportArgs) -> Result<()> {
         report_totals.is_none_or(|report_totals| report_totals.differences == 0),
         "the stores differ; see the report"
     );
+    // Such a run checks an import before MinIO's files are deleted.
+    let is_check = options.dry_run && options.repair && source.disks.is_some();
+    let pending = counts.copied.load(Relaxed) + counts.repaired.load(Relaxed);
+    ensure!(
+        !is_check || pending == 0,
+        "Cairn lacks the bytes of {}; `cairn import verify` says whether MinIO's files can be deleted",
+        format_count(pending, "version")
+    );
     Ok(())
-}
-
-fn print_failure(description: &str) {
-    errln!("{}", escape_for_terminal(description));
 }
 
 /// Imports the identities and buckets. Returns the buckets that did not fail, and the progress line.
@@ -170,9 +194,7 @@ async fn import_all(
     is_minio: bool,
     counts: &Arc<ImportTotals>,
 ) -> Result<(Vec<BucketPair>, ProgressBar)> {
-    let bar = if options.endpoint.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
-    bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
-    bar.enable_steady_tick(Duration::from_millis(200));
+    let bar = summary::start_progress_line(options.endpoint.json)?;
     // Import identities first, because bucket policies may name users.
     if is_minio && let Err(error) = identities::import(source, target, options, counts).await {
         counts.record_failure(format!("identities: {error:#}"));
@@ -183,7 +205,7 @@ async fn import_all(
         // A failed bucket does not stop the others.
         match import_bucket(source, target, bucket, options, is_minio, counts, &bar).await {
             Ok(pair) => pairs.push(pair),
-            Err(error) => counts.record_failure(format!("{bucket}: {error:#}")),
+            Err(error) => counts.record_missing(bucket, "", &format!("{error:#}")),
         }
     }
     if let Some(disks) = &source.disks {
@@ -214,11 +236,12 @@ async fn import_bucket(
     bar: &ProgressBar,
 ) -> Result<BucketPair> {
     let ImportOptions { workers, delete, overwrite, without_settings, quick, repair, .. } = *options;
+    let plain_pair = BucketPair::new(source, target, bucket, counts);
     let ImportSource { store: source, disks, deferred_policies } = source;
     let product = source.probe_bucket(bucket).await.context("cannot list the bucket in the source")?;
     let product = if is_minio { StoreProduct::Minio } else { product };
     if product == StoreProduct::Minio && disks.is_none() {
-        counts.omissions.add(HIDDEN_BY_MINIO_NOTE);
+        counts.omissions.add_unseen(HIDDEN_BY_MINIO_NOTE);
         counts.is_from_minio.store(true, Relaxed);
     }
     let mut settings = BucketSettingsImporter::new(source, target, bucket, overwrite, is_minio);
@@ -242,14 +265,10 @@ async fn import_bucket(
     if let Some(line) = preservation.omission_note() {
         counts.omissions.add(line);
     }
-    if preservation == PreservationSupport::Allowed {
+    if preservation.is_allowed() {
         settings.note_target_only_expirations().await;
     }
     let pair = BucketPair {
-        source: source.clone(),
-        disks: disks.clone(),
-        target: target.clone(),
-        bucket: bucket.to_owned(),
         target_exists,
         is_seaweedfs: options.seaweedfs || product == StoreProduct::Seaweedfs,
         target_has_locks,
@@ -259,11 +278,20 @@ async fn import_bucket(
             && settings::has_default_retention(source, bucket).await?,
         target_encrypts: settings::has_default_encryption(settings_store, bucket).await?,
         preservation,
-        rejected_classes: Arc::default(),
-        omissions: counts.omissions.clone(),
+        has_opaque_etags: settings::uses_sse_kms(source, bucket).await?
+            || settings::uses_sse_kms(settings_store, bucket).await?,
+        source_may_have_annotations: Arc::new(AtomicBool::new(matches!(
+            product,
+            StoreProduct::Cairn | StoreProduct::Other
+        ))),
+        ..plain_pair
     };
-    let has_opaque_etags =
-        settings::uses_sse_kms(source, bucket).await? || settings::uses_sse_kms(settings_store, bucket).await?;
+    // With its settings, the target is versioned for as long as the source's history needs that.
+    let target_keeps_versions = !without_settings
+        || !matches!(
+            settings::read_setting(target, bucket, SettingProbe::new("versioning", ">Enabled<")).await,
+            Ok(None)
+        );
     let worker_permits = Arc::new(Semaphore::new(workers.into()));
     let list_options =
         if is_minio { unchanged::probe_minio_list_options(&pair, quick).await } else { ImportListOptions::default() };
@@ -276,7 +304,7 @@ async fn import_bucket(
         quick,
         repair,
         owns_target: deferred_policies.is_some(),
-        has_opaque_etags,
+        target_keeps_versions,
         worker_permits,
     };
     let copy_result = bucket_import.import_objects(bar).await;

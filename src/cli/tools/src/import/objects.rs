@@ -1,6 +1,6 @@
 //! Imports the objects of one bucket: compares both listings, and copies, updates or deletes each key that differs.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,7 @@ use super::counts::ImportTotals;
 use super::disks::UNREADABLE_CODE;
 use super::dry_run::ImportAction;
 use super::list::{ImportListOptions, RemoteVersion, list_source_and_target, source_still_lists};
-use super::preserve::{PreservationSupport, without_outranked_lineages};
+use super::preserve::without_outranked_lineages;
 use super::repair::DamagedCopies;
 use super::{preserve, unchanged};
 
@@ -44,8 +44,8 @@ pub(super) struct BucketImport {
     pub repair: bool,
     /// Whether no client has reached the target yet, so that all its versions come from this import.
     pub owns_target: bool,
-    /// Whether either bucket uses SSE-KMS, whose ETags are not MD5 hashes and cannot be compared.
-    pub has_opaque_etags: bool,
+    /// False if each version that is written to the target replaces the one before.
+    pub target_keeps_versions: bool,
     pub worker_permits: Arc<Semaphore>,
 }
 
@@ -61,7 +61,7 @@ impl BucketImport {
     }
 
     /// Calls [`ImportTotals::record_if_dry_run`] for an object of this bucket.
-    fn record_if_dry_run(&self, action: ImportAction, key: &str) -> bool {
+    pub fn record_if_dry_run(&self, action: ImportAction, key: &str) -> bool {
         self.counts.record_if_dry_run(action, || format!("{}/{key}", self.pair.bucket))
     }
 
@@ -90,6 +90,8 @@ impl BucketImport {
                 let permit = self.worker_permits.clone().acquire_owned().await?;
                 let bucket_import = self.clone();
                 copy_tasks.spawn(async move {
+                    let target_versions =
+                        Box::pin(bucket_import.repair_wrong_copies(&key, &versions, target_versions)).await;
                     let readable = bucket_import.record_and_remove_unreadable(&key, versions, target_versions).await;
                     if let Some((versions, target_versions)) = readable {
                         Box::pin(bucket_import.import_key(&key, &versions, &target_versions)).await;
@@ -131,10 +133,14 @@ impl BucketImport {
             }
             KeyCopyPlan::CopyFrom(_) | KeyCopyPlan::TargetIsNewer => {
                 counts.newer_in_target.fetch_add(1, Relaxed);
-                return counts
-                    .record_problem(format!("{}/{key}: it is newer in the target; see --overwrite", self.pair.bucket));
+                let cause = "it is newer in the target; see --overwrite";
+                return match without_copy(versions, comparable_copies).next() {
+                    Some(_) => counts.record_missing(&self.pair.bucket, key, &format!("{cause} and --give-up")),
+                    None => counts.record_problem(format!("{}/{key}: {cause}", self.pair.bucket)),
+                };
             }
         };
+        self.record_versions_left_behind(key, versions, first, comparable_copies);
         let damage = match self.repair {
             true => self.read_copies_and_record_damage(key, &versions[..first], comparable_copies).await,
             false => DamagedCopies::default(),
@@ -171,12 +177,47 @@ impl BucketImport {
                     counts.copied.fetch_add(1, Relaxed);
                     counts.bytes.fetch_add(size, Relaxed);
                 }
-                Err(error) => return counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket)),
+                Err(error) => return counts.record_missing(&self.pair.bucket, key, &format!("{error:#}")),
             }
+        }
+        if let Err(error) = Box::pin(self.import_annotations(key, versions, if self.quick { first } else { 0 })).await {
+            counts.record_missing(&self.pair.bucket, key, &format!("{error:#}"));
         }
         if let Err(error) = self.verify_and_count_repairs(key, versions, &damage).await {
             counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
         }
+    }
+
+    pub fn record_missing_version(&self, key: &str, version: &RemoteVersion, cause: &str) {
+        self.counts.record_missing(&self.pair.bucket, key, &format!("version {}: {cause}", version.id));
+    }
+
+    /// Records the versions that the target still lacks once those from index `first` on are copied.
+    fn record_versions_left_behind(
+        &self,
+        key: &str,
+        versions: &[RemoteVersion],
+        first: usize,
+        copies: &[RemoteVersion],
+    ) {
+        let (left_behind, copies, cause) = match (self.target_keeps_versions, &self.pair.disks) {
+            (false, _) => (
+                &versions[..versions.len() - 1],
+                &[][..],
+                "the target keeps only a key's newest version; enable its versioning",
+            ),
+            (true, Some(_)) => (
+                &versions[..first],
+                copies,
+                "the target lacks it, but has later versions; --overwrite copies them all again",
+            ),
+            (true, None) => (
+                &versions[..first],
+                copies,
+                "the target lacks it, but has later versions; delete those and repeat the import, or see --give-up",
+            ),
+        };
+        without_copy(left_behind, copies).for_each(|version| self.record_missing_version(key, version, cause));
     }
 
     /// Deletes from the target an object key that the source did not list. First checks that the source lacks the
@@ -221,8 +262,7 @@ impl BucketImport {
         missing.extend(desired.extras.describe_missing_from(&current.extras));
         missing.extend(self.pair.preservation.missing_from_copy(version, copy));
         // The source was written again with the same bytes. With its old time, the copy would expire too early.
-        let is_outdated =
-            is_newest && self.pair.preservation == PreservationSupport::Allowed && copy.modified < version.modified;
+        let is_outdated = is_newest && self.pair.preservation.is_allowed() && copy.modified < version.modified;
         let has_metadata = desired.has_same_metadata(&current) && !is_outdated;
         // If the metadata differs, the version is copied again, and that copy records what is missing.
         if !self.overwrite || has_metadata {
@@ -335,4 +375,18 @@ impl BucketImport {
         let lineage = version.lineage.as_ref().map(|_| text(LINEAGE_HEADER).to_owned());
         Ok(Some(RemoteVersion { etag, size, modified, modified_ms, lineage, ..version.clone() }))
     }
+}
+
+/// Returns the objects among `versions` whose bytes none of `copies` has.
+fn without_copy<'a>(
+    versions: &'a [RemoteVersion],
+    copies: &'a [RemoteVersion],
+) -> impl Iterator<Item = &'a RemoteVersion> {
+    let contents: HashSet<_> =
+        copies.iter().filter(|copy| !copy.is_marker).map(|copy| (copy.size, &copy.etag)).collect();
+    versions.iter().filter(move |version| {
+        !version.is_marker
+            && !contents.contains(&(version.size, &version.etag))
+            && !copies.iter().any(|copy| is_copy_of_version(version, copy))
+    })
 }

@@ -1,6 +1,6 @@
 //! Records everything that an import skips without failing, for its output and its report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use cairn_cli_common::store::{RemoteRequest, RemoteStore, StoreProduct, s3_error_code};
@@ -20,6 +20,8 @@ const MINIO_DEFAULTS_NOTE: &str = "MinIO's defaults, which allow browser request
 #[derive(Default)]
 pub struct ImportOmissions {
     lines: Mutex<Vec<String>>,
+    /// Those of `lines` that describe what the source may have without showing it.
+    unseen: Mutex<BTreeSet<String>>,
     attributes: Mutex<BTreeMap<OmittedAttribute, AffectedVersions>>,
 }
 
@@ -43,6 +45,18 @@ impl ImportOmissions {
         if !lines.contains(&line) {
             lines.push(line);
         }
+    }
+
+    /// Records a description of data that the source may have without showing it.
+    pub fn add_unseen(&self, line: impl Into<String>) {
+        let line = line.into();
+        if self.unseen.lock().insert(line.clone()) {
+            self.add(line);
+        }
+    }
+
+    pub fn unseen_lines(&self) -> BTreeSet<String> {
+        self.unseen.lock().clone()
     }
 
     /// Counts a version whose copy lacks these attributes.

@@ -4,7 +4,7 @@
 //! the source has rewritten an object with the same bytes, `--overwrite` copies it again for its later time, unless
 //! `--quick` is given.
 //!
-//! An ETag is not kept if it does not have the form of an MD5, if the object is empty and multipart or above 5 GiB and
+//! An ETag is not kept if it does not have the form of an MD5, if the object is above 5 GiB and
 //! single-part, or if a single-part object's ETag is not its MD5 and the copy does not use SSE-KMS.
 //!
 //! Only a Cairn source at cluster level 5 has lineages, which let an import seed a second site. A copy that covers a
@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 use cairn_cli_common::store::{RemoteRequest, RemoteStore, error_status};
 use cairn_gateway_protocol::lineage::{
-    self, IMPORT_ACTION, IMPORT_ALLOWED_HEADER, IMPORT_ETAG_HEADER, IMPORT_MODIFIED_HEADER, LINEAGE_HEADER,
-    READ_LINEAGE_HEADER,
+    self, IMPORT_ACTION, IMPORT_ALLOWED_HEADER, IMPORT_CAN_REPLACE_HEADER, IMPORT_ETAG_HEADER, IMPORT_MODIFIED_HEADER,
+    LINEAGE_HEADER, READ_LINEAGE_HEADER,
 };
 use cairn_storage_api::meta::lineage::Lineage;
 use http::{HeaderMap, HeaderName, Method, StatusCode, header};
@@ -31,7 +31,10 @@ const ETAG_DESCRIPTION: &str = "the ETag";
 /// Whether a target bucket accepts the import headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PreservationSupport {
-    Allowed,
+    Allowed {
+        /// Whether the content of an existing version can be replaced, which needs cluster level 8.
+        can_replace_content: bool,
+    },
     /// The importer lacks this action.
     Denied(&'static str),
     /// The target is another store, or below cluster level 5.
@@ -57,16 +60,26 @@ impl PreservationSupport {
             response => response.context("cannot access the bucket in the target")?,
         };
         Ok(match lineage::parse_site_id(response.headers()) {
-            Some(_) if response.headers().contains_key(IMPORT_ALLOWED_HEADER) => Self::Allowed,
+            Some(_) if response.headers().contains_key(IMPORT_ALLOWED_HEADER) => {
+                Self::Allowed { can_replace_content: response.headers().contains_key(IMPORT_CAN_REPLACE_HEADER) }
+            }
             Some(_) => Self::Denied(IMPORT_ACTION),
             None => Self::Unsupported,
         })
     }
 
+    pub fn is_allowed(self) -> bool {
+        matches!(self, Self::Allowed { .. })
+    }
+
+    pub fn can_replace_content(self) -> bool {
+        self == Self::Allowed { can_replace_content: true }
+    }
+
     /// Returns the line for "Not copied", if no copy keeps its time.
     pub fn omission_note(self) -> Option<String> {
         let cause = match self {
-            Self::Allowed | Self::Unknown => return None,
+            Self::Allowed { .. } | Self::Unknown => return None,
             Self::Denied(action) => format!("the keys for the target lack {action}"),
             Self::Unsupported => "the target is not a Cairn cluster at level 5 or above".to_owned(),
         };
@@ -77,7 +90,7 @@ impl PreservationSupport {
     pub fn time_headers(self, version: &RemoteVersion) -> HeaderMap {
         let mut headers = HeaderMap::new();
         // An unknown time must not become 1970, which every lifecycle rule would expire.
-        if self == Self::Allowed && version.modified_ms > 0 {
+        if self.is_allowed() && version.modified_ms > 0 {
             lineage::insert_header(&mut headers, IMPORT_MODIFIED_HEADER, version.modified_ms);
             if let Some(lineage) = parse_lineage(version) {
                 lineage::insert_header(&mut headers, LINEAGE_HEADER, lineage);
@@ -91,7 +104,7 @@ impl PreservationSupport {
         let mut headers = HeaderMap::new();
         lineage::insert_header(&mut headers, IMPORT_ETAG_HEADER, &version.etag);
         match lineage::parse_imported_etag(&headers) {
-            Ok(Some(etag)) if self == Self::Allowed && etag.parts.map(usize::from) == parts => headers,
+            Ok(Some(etag)) if self.is_allowed() && etag.parts.map(usize::from) == parts => headers,
             _ => HeaderMap::new(),
         }
     }
@@ -110,7 +123,7 @@ impl PreservationSupport {
 
     fn describe_missing(self, has_time: bool, has_etag: bool) -> Vec<String> {
         let missing =
-            [(!has_time && self == Self::Allowed).then_some(TIME_DESCRIPTION), (!has_etag).then_some(ETAG_DESCRIPTION)];
+            [(!has_time && self.is_allowed()).then_some(TIME_DESCRIPTION), (!has_etag).then_some(ETAG_DESCRIPTION)];
         missing.into_iter().flatten().map(str::to_owned).collect()
     }
 }

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use cairn_gateway_remote::plan::is_copy_of_version;
 
+use super::content::download_and_hash;
 use super::list::RemoteVersion;
 use super::objects::BucketImport;
 use super::preserve::parse_lineage;
-use super::report::download_and_hash;
 
 impl BucketImport {
     /// Returns the target's `target_versions` versions with the ETags to compare: the original's for a recognized copy, and none
@@ -34,7 +34,9 @@ impl BucketImport {
             let candidates = unmatched.entry((copy.modified, copy.size)).or_default();
             if let Some(index) = self.find_original_by_listing_or_hash(key, candidates, copy).await {
                 copy.etag.clone_from(&candidates.remove(index).etag);
-            } else if self.has_opaque_etags && !candidates.iter().any(|version| same_lineage(version, copy).is_some()) {
+            } else if self.pair.has_opaque_etags
+                && !candidates.iter().any(|version| same_lineage(version, copy).is_some())
+            {
                 copy.etag.clear();
             }
         }
@@ -53,7 +55,7 @@ impl BucketImport {
         let listed_match = candidates.iter().rposition(is_listed);
         let is_decided =
             |version: &&RemoteVersion| same_lineage(version, copy).is_some() || is_copy_of_version(version, copy);
-        if listed_match.is_some() || self.has_opaque_etags || candidates.iter().all(is_decided) {
+        if listed_match.is_some() || self.pair.has_opaque_etags || candidates.iter().all(is_decided) {
             return listed_match;
         }
         // A version that cannot be read is not recognized, and so is copied again.

@@ -38,13 +38,17 @@ impl RelayedBody {
         put.map_err(|error| self.0.lock().read_error.take().map_or(error, UnreadableOnDisk::into_store_error))
     }
 
+    /// The MD5 of the bytes that have passed.
+    pub fn md5(&self) -> [u8; 16] {
+        self.0.lock().md5.clone().finalize().into()
+    }
+
     /// Checks the ETag of a PUT response against the MD5 of the bytes sent, and returns the ETag. Skips the check for
     /// SSE-KMS, whose ETags are not MD5 hashes.
     pub fn verify_put_etag<'a>(&self, put: &'a Response) -> Result<&'a str> {
-        let hash: [u8; 16] = self.0.lock().md5.clone().finalize().into();
         let uses_kms = put.headers().contains_key("x-amz-server-side-encryption-aws-kms-key-id");
         ensure!(
-            uses_kms || response_etag(put) == hex::encode(hash),
+            uses_kms || response_etag(put) == hex::encode(self.md5()),
             "the target's ETag does not match the data that was sent"
         );
         Ok(response_etag(put))

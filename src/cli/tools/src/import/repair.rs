@@ -1,4 +1,5 @@
-//! `cairn import --repair`: finds versions that the target lists but cannot read, so that they are copied again.
+//! Finds the copies that an import cannot leave as they are: those with wrong bytes, which get the right ones, and with
+//! `--repair` those that the target cannot read, which are copied again.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,7 +9,10 @@ use cairn_gateway_remote::plan::{is_copy_of_version, pair_with_copies};
 use http::Method;
 
 use super::attributes::VersionRef;
-use super::list::{BucketLister, RemoteVersion};
+use super::content::{CheckDepth, CopyVerdict, UnreadableCopy};
+use super::dry_run::ImportAction;
+use super::list::RemoteVersion;
+use super::matching::{VersionCopies, find_copies};
 use super::objects::BucketImport;
 
 /// A version is damaged if this many reads fail. One failure may be a dropped connection.
@@ -31,6 +35,47 @@ impl DamagedCopies {
 }
 
 impl BucketImport {
+    /// Checks the copies that were written in parts, and repairs the wrong ones. Returns the versions of the target that
+    /// the import of the key continues from.
+    pub(super) async fn repair_wrong_copies(
+        &self,
+        key: &str,
+        versions: &[RemoteVersion],
+        target_versions: Vec<RemoteVersion>,
+    ) -> Vec<RemoteVersion> {
+        let pair = &self.pair;
+        if !self.repair && (self.quick || pair.disks.is_none()) {
+            return target_versions;
+        }
+        for VersionCopies { version, copies } in find_copies(versions, &target_versions) {
+            for copy in copies.into_iter().filter(|copy| copy.etag.contains('-')) {
+                let is_repaired = match pair.check_copy(key, version, copy, CheckDepth::Digests).await {
+                    Ok(CopyVerdict::Matches(_) | CopyVerdict::NoCopy) => Ok(false),
+                    // A kept volume whose import began below level 8 must not serve these bytes while it waits for that.
+                    Ok(CopyVerdict::Wrong) if self.owns_target && pair.ensure_can_repair().is_err() => {
+                        self.delete_unlocked_versions(key, &target_versions).await;
+                        return Vec::new();
+                    }
+                    Ok(CopyVerdict::Wrong) if self.record_if_dry_run(ImportAction::Repair, key) => {
+                        pair.ensure_can_repair().map(|()| true)
+                    }
+                    Ok(CopyVerdict::Wrong) => pair.repair_copy(key, version, copy).await,
+                    // The search for unreadable copies deals with this one.
+                    Err(error) if self.repair && error.is::<UnreadableCopy>() => Ok(false),
+                    Err(error) => Err(error),
+                };
+                match is_repaired {
+                    Ok(true) => self.counts.record_repair(&pair.bucket, key, &copy.id),
+                    Ok(false) => {}
+                    Err(error) => {
+                        self.counts.record_failure(format!("{}/{key}: version {}: {error:#}", pair.bucket, copy.id));
+                    }
+                }
+            }
+        }
+        target_versions
+    }
+
     /// Reads the target's copies of `versions` and returns the damaged ones. A damaged copy that this run may not
     /// replace is counted as a failure.
     pub(super) async fn read_copies_and_record_damage(
@@ -82,9 +127,7 @@ impl BucketImport {
             return Ok(());
         }
         let bucket = &self.pair.bucket;
-        let listed =
-            BucketLister::for_prefix(&self.pair.target, bucket, key.to_owned()).next_key_with_versions().await?;
-        let target_versions = listed.filter(|(first, _)| first == key).unwrap_or_default().1;
+        let target_versions = self.list_target_key(key).await?;
         let copies = pair_with_copies(versions, &target_versions);
         for (index, damaged_id) in &damage.replaceable {
             let copy = copies.get(*index).copied().flatten().context("the damaged copy was not replaced")?;

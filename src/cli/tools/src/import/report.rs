@@ -7,6 +7,9 @@
 //! that only it has are just counted in `only_in_target`. `not_copied` names a time, ETag, storage class, checksum or
 //! KMS key that the copy lacks, and does not affect `complete`. The last line also has the URLs, the buckets, the time,
 //! and the settings that the target rejected or that only it has.
+//!
+//! A difference of a key that `--give-up` names is written as `given_up`. If the source is MinIO's directories, `evidence`
+//! names what confirms the version's content.
 
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -16,11 +19,11 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use cairn_cli_minio_disks::Evidence;
 use cairn_gateway_remote::plan::pair_with_copies;
 use cairn_storage_base::runtime;
 use cairn_storage_base::text_file;
 use futures::TryStreamExt;
-use http::Method;
 use indicatif::{HumanCount, ProgressBar};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,8 +32,9 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::ImportTotals;
-use super::attributes::VersionRef;
+use super::content::download_and_hash;
 use super::copy::BucketPair;
+use super::evidence::{EvidenceTotals, evidence_name};
 use super::list::{ImportListOptions, RemoteVersion, list_source_and_target};
 
 #[derive(Default, Serialize)]
@@ -41,6 +45,9 @@ pub struct ImportReportTotals {
     pub differences: u64,
     /// Number of versions in the target that the source does not have, or no longer has.
     only_in_target: u64,
+    /// Present if the source is MinIO's directories.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<EvidenceTotals>,
 }
 
 pub struct SignedImportReport {
@@ -105,14 +112,23 @@ impl SignedImportReport {
             async move { anyhow::Ok(runtime::spawn(compare_key(pair, key, versions, target_versions, read_all)).await?) }
         });
         let mut keys = pin!(keys.try_buffered(workers));
-        while let Some((lines, totals)) = keys.try_next().await? {
+        while let Some((key, lines, totals)) = keys.try_next().await? {
             self.totals.versions += totals.versions;
             self.totals.bytes = self.totals.bytes.saturating_add(totals.bytes);
             self.totals.only_in_target += totals.only_in_target;
-            for line in lines {
-                if let (Some(key), Some(difference)) = (line["key"].as_str(), line["difference"].as_str()) {
-                    self.totals.differences += 1;
-                    counts.record_problem(format!("{}/{key}: {difference}", pair.bucket));
+            for ComparedVersion { mut line, evidence, difference } in lines {
+                if let Some(evidence) = evidence {
+                    line["evidence"] = json!(evidence_name(evidence));
+                    self.totals.evidence.get_or_insert_default().add(evidence);
+                }
+                match difference {
+                    Some(difference) if counts.is_given_up(&pair.bucket, &key) => line["given_up"] = json!(difference),
+                    Some(difference) => {
+                        self.totals.differences += 1;
+                        counts.record_problem(format!("{}/{key}: {difference}", pair.bucket));
+                        line["difference"] = json!(difference);
+                    }
+                    None => {}
                 }
                 self.write_line(&line)?;
             }
@@ -128,7 +144,11 @@ impl SignedImportReport {
         summary["read_all"] = json!(self.read_all);
         summary["import"] = counts.to_json();
         summary["compared"] = json!(self.totals);
-        summary["complete"] = json!(self.totals.differences == 0 && summary["import"]["failed"] == 0);
+        let is_complete_as_seen = self.totals.differences == 0 && summary["import"]["failed"] == 0;
+        let unseen = counts.omissions.unseen_lines();
+        summary["complete_as_seen"] = json!(is_complete_as_seen);
+        summary["complete"] = json!(is_complete_as_seen && unseen.is_empty());
+        summary["not_seen"] = json!(unseen);
         self.write_line(&summary)?;
         let signature = self.key.sign_digest(&self.hash.finish()).ok().context("failed to sign the report")?;
         self.signature.write_all(signature.as_ref())?;
@@ -138,7 +158,13 @@ impl SignedImportReport {
     }
 }
 
-/// Compares the versions of one object key, and returns their report lines and totals. The caller counts the
+struct ComparedVersion {
+    line: Value,
+    evidence: Option<Evidence>,
+    difference: Option<String>,
+}
+
+/// Compares the versions of one object key, and returns the key with their results and totals. The caller counts the
 /// differences.
 async fn compare_key(
     pair: BucketPair,
@@ -146,21 +172,21 @@ async fn compare_key(
     versions: Vec<RemoteVersion>,
     target_versions: Vec<RemoteVersion>,
     read_all: bool,
-) -> (Vec<Value>, ImportReportTotals) {
+) -> (String, Vec<ComparedVersion>, ImportReportTotals) {
     let line = |version: Option<&RemoteVersion>, copy: Option<&RemoteVersion>| json!({ "bucket": pair.bucket, "key": key, "source": version.map(version_to_json), "target": copy.map(version_to_json) });
     let mut totals =
         ImportReportTotals { only_in_target: target_versions.len() as u64, ..ImportReportTotals::default() };
     let mut lines = Vec::new();
     if let Some(current) = target_versions.last().filter(|newest| versions.is_empty() && !newest.is_marker) {
-        let mut line = line(None, Some(current));
-        line["difference"] = json!("it is not in the source");
-        lines.push(line);
+        let difference = Some("it is not in the source".to_owned());
+        lines.push(ComparedVersion { line: line(None, Some(current)), evidence: None, difference });
     }
     for (version, copy) in versions.iter().zip(pair_with_copies(&versions, &target_versions)) {
         totals.versions += 1;
         totals.bytes = totals.bytes.saturating_add(version.size);
         totals.only_in_target -= u64::from(copy.is_some());
         let mut line = line(Some(version), copy);
+        let mut evidence = None;
         let check = async {
             let copy = copy.context("a version is not in the target")?;
             ensure!(version.is_marker == copy.is_marker, "it is deleted in one store only");
@@ -170,12 +196,18 @@ async fn compare_key(
             ensure!(version.size == copy.size, "the size differs");
             let from = pair.source_version(&key, &version.id);
             let to = pair.target_version(&key, &copy.id);
-            if read_all || version.etag != copy.etag {
+            if read_all || !pair.is_confirmed_by_digests(&key, version, copy).await {
                 let (source_hash, target_hash) =
                     tokio::try_join!(download_and_hash(from, version.size), download_and_hash(to, copy.size))?;
                 line["source"]["sha256"] = json!(source_hash);
                 line["target"]["sha256"] = json!(target_hash);
                 ensure!(source_hash == target_hash, "the content differs");
+                if let Some(disks) = &pair.disks {
+                    let object = disks.require_object(&pair.bucket, &key, &version.id).await?;
+                    evidence = Some(disks.verify(object).await?.evidence);
+                }
+            } else if pair.disks.is_some() {
+                evidence = Some(Evidence::ETag);
             }
             let (source_attributes, target_attributes) = from.fetch_both_attributes(to).await?;
             let missing = [
@@ -186,17 +218,19 @@ async fn compare_key(
             if !missing.is_empty() {
                 line["not_copied"] = json!(missing);
             }
-            match source_attributes.first_difference(&target_attributes) {
-                Some(difference) => bail!(difference),
+            if let Some(difference) = source_attributes.first_difference(&target_attributes) {
+                bail!(difference);
+            }
+            let mut annotations = pair.list_source_annotations(&key, version).await?;
+            match pair.take_next_annotation_difference(&key, (version, copy), &mut annotations).await? {
+                Some(annotation) => bail!("the annotation {} differs", annotation.name),
                 None => Ok(()),
             }
         };
-        if let Err(error) = check.await {
-            line["difference"] = json!(format!("{error:#}"));
-        }
-        lines.push(line);
+        let difference = check.await.err().map(|error| format!("{error:#}"));
+        lines.push(ComparedVersion { line, evidence, difference });
     }
-    (lines, totals)
+    (key, lines, totals)
 }
 
 fn version_to_json(version: &RemoteVersion) -> Value {
@@ -204,13 +238,4 @@ fn version_to_json(version: &RemoteVersion) -> Value {
         true => json!({ "version_id": version.id, "delete_marker": true }),
         false => json!({ "version_id": version.id, "size": version.size, "etag": version.etag }),
     }
-}
-
-pub(super) async fn download_and_hash(version: VersionRef<'_>, size: u64) -> Result<String> {
-    let mut response = version.store.send_expecting_len(&version.build_request(Method::GET, None), size).await?;
-    let mut hash = digest::Context::new(&SHA256);
-    while let Some(bytes) = response.chunk().await? {
-        hash.update(&bytes);
-    }
-    Ok(hex::encode(hash.finish()))
 }

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::place::looks_remote;
 use cairn_cli_common::store::RemoteStore;
-use cairn_cli_minio_disks::MinioDisks;
-use cairn_storage_base::runtime;
 
 use super::arguments::ImportOptions;
 use super::deferred_policies::DeferredPolicies;
@@ -24,8 +22,7 @@ pub(super) struct ImportSource {
 
 impl ImportSource {
     /// MinIO's root user is taken to have the name in `CAIRN_SOURCE_ACCESS_KEY`, or else that of the target's user.
-    pub fn for_disks(disks: DiskSource, target: &RemoteStore) -> Result<Self> {
-        let disks = Arc::new(disks);
+    pub fn for_disks(disks: Arc<DiskSource>, target: &RemoteStore) -> Result<Self> {
         let root_name =
             std::env::var("CAIRN_SOURCE_ACCESS_KEY").unwrap_or_else(|_| target.credentials().access_key.into());
         let store = RemoteStore::in_process(disks.clone(), (root_name, String::new()), String::new())?;
@@ -41,6 +38,7 @@ pub(super) async fn open_source_and_target(
     let directories = options.take_directories()?;
     let create_target = || options.endpoint.to_import_target()?.create_client().map(Arc::new);
     if directories.is_empty() {
+        ensure!(!options.no_compat, "--no-compat applies only to MinIO's directories");
         return Ok((
             ImportSource { store: Arc::new(create_source_client(options)?), disks: None, deferred_policies: None },
             create_target()?,
@@ -49,9 +47,8 @@ pub(super) async fn open_source_and_target(
     ensure!(is_minio, "only `cairn import minio` reads directories");
     ensure!(!options.seaweedfs, "--seaweedfs does not apply to directories");
     let target = create_target()?;
-    let label = directories.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ");
-    let disks = runtime::spawn_blocking(move || MinioDisks::open(&directories, std::env::temp_dir())).await??;
-    let source = ImportSource::for_disks(DiskSource::new(Arc::new(disks), label, options.without_settings), &target)?;
+    let disks = DiskSource::open(directories, options.no_compat, options.without_settings).await?;
+    let source = ImportSource::for_disks(Arc::new(disks), &target)?;
     Ok((source, target))
 }
 

@@ -1,13 +1,34 @@
-//! Prints the result of an import as text.
+//! Prints the progress and the result of an import as text.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::Result;
 use cairn_cli_common::confirm::format_count;
 use cairn_cli_common::outln;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-use indicatif::{HumanBytes, HumanCount};
+use cairn_cli_common::terminal::escape_for_terminal;
+use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 
 use super::ImportTotals;
 use super::report::ImportReportTotals;
+
+pub(super) fn start_progress_line(is_hidden: bool) -> Result<ProgressBar> {
+    let bar = if is_hidden { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+    bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
+    bar.enable_steady_tick(Duration::from_millis(200));
+    Ok(bar)
+}
+
+pub(super) fn print_lines(lines: &[String]) {
+    lines.iter().for_each(|line| outln!("  {}", escape_for_terminal(line)));
+}
+
+pub(super) fn print_failure_totals(counts: &ImportTotals) {
+    if !counts.given_up.is_empty() {
+        outln!("Given up         {}", HumanCount(counts.given_up_count.load(Relaxed)));
+    }
+    outln!("Failed           {}", HumanCount(counts.failed.load(Relaxed)));
+}
 
 pub(super) fn print(
     counts: &ImportTotals,
@@ -23,9 +44,7 @@ pub(super) fn print(
             "Dry run: nothing was changed. An import would{}",
             if lines.is_empty() { " change nothing." } else { ":" }
         );
-        for line in lines {
-            outln!("  {line}");
-        }
+        print_lines(&lines);
         outln!("It would end with these totals:");
     }
     if is_minio {
@@ -35,8 +54,13 @@ pub(super) fn print(
     outln!("Keys             {}", count(&counts.keys));
     outln!("Already present  {}", count(&counts.unchanged));
     outln!("Copied           {}, {}", versions(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
+    let evidence = report_totals.and_then(|totals| totals.evidence).unwrap_or(*counts.evidence.lock());
+    evidence.describe_unverified().inspect(|line| outln!("{line}"));
+    if counts.annotations.load(Relaxed) > 0 {
+        outln!("Annotations      {} copied", count(&counts.annotations));
+    }
     outln!("Updated          {}", versions(&counts.updated));
-    if checked_for_damage {
+    if checked_for_damage || counts.repaired.load(Relaxed) > 0 {
         outln!("Repaired         {}", versions(&counts.repaired));
     }
     outln!("Newer in target  {}", count(&counts.newer_in_target));
@@ -45,7 +69,7 @@ pub(super) fn print(
         outln!("Only in target   {objects}; --delete --dry-run lists them");
     }
     outln!("Deleted          {}", count(&counts.deleted));
-    outln!("Failed           {}", count(&counts.failed));
+    print_failure_totals(counts);
     if let Some(report_totals) = report_totals {
         outln!(
             "Compared         {}, {}",
@@ -54,20 +78,14 @@ pub(super) fn print(
         );
         outln!("Differences      {}", HumanCount(report_totals.differences));
     }
-    for problem in &*counts.problems.lock() {
-        outln!("  {problem}");
-    }
+    print_lines(&counts.problems.lock());
     let replaced = counts.replaced.lock();
     if !replaced.is_empty() {
         outln!("Replaced, including any changes made in the target");
     }
-    for line in &*replaced {
-        outln!("  {line}");
-    }
+    print_lines(&replaced);
     outln!("Not copied");
-    for omission in counts.omissions.lines() {
-        outln!("  {omission}");
-    }
+    print_lines(&counts.omissions.lines());
     if !checked_for_damage && counts.unchanged.load(Relaxed) > 0 {
         outln!("Objects that were already present were not checked for damage; --repair does that.");
     }

@@ -27,6 +27,11 @@ impl BucketImport {
         let Some(disks) = self.pair.disks.as_ref().filter(|_| is_dry_run || !is_sole_version) else {
             return Some((versions, target_versions));
         };
+        // A copy cannot keep a random ETag.
+        let is_copy_of_version = |version: &RemoteVersion, copy: &RemoteVersion| {
+            let entry = |listed: &RemoteVersion| (listed.is_marker, listed.size, listed.modified);
+            is_copy_of_version(version, copy) || (disks.has_random_etags() && entry(version) == entry(copy))
+        };
         let mut copies_by_time: HashMap<i64, Vec<&RemoteVersion>> = HashMap::new();
         target_versions.iter().for_each(|copy| copies_by_time.entry(copy.modified).or_default().push(copy));
         let has_copy = |version: &RemoteVersion| {
@@ -45,17 +50,13 @@ impl BucketImport {
                     None
                 }
                 Err(error) => {
-                    self.record_version_failure(key, &version, &format!("{error:#}"));
+                    self.record_missing_version(key, &version, &format!("{error:#}"));
                     Some(version)
                 }
             };
         }
         let last_copied = readable.iter().rposition(|version| !version.is_marker && has_copy(version)).unwrap_or(0);
-        let skipped: Vec<_> = readable[..last_copied]
-            .iter()
-            .filter(|version| !version.is_marker && !has_copy(version))
-            .cloned()
-            .collect();
+        let has_skipped = readable[..last_copied].iter().any(|version| !version.is_marker && !has_copy(version));
         if let Some(RemoteVersion { modified, modified_ms, .. }) = unreadable_newest {
             let is_later_write = |copy: &RemoteVersion| {
                 !copy.is_marker
@@ -77,22 +78,14 @@ impl BucketImport {
             self.delete_unlocked_versions(key, &target_versions).await;
             return Some((readable, Vec::new()));
         }
-        if !skipped.is_empty() && self.overwrite {
+        if has_skipped && self.overwrite {
             return Some((readable, Vec::new()));
-        }
-        for version in &skipped {
-            let cause = "the target lacks it, but has later versions; --overwrite copies them all again";
-            self.record_version_failure(key, version, cause);
         }
         Some((readable, target_versions))
     }
 
-    fn record_version_failure(&self, key: &str, version: &RemoteVersion, cause: &str) {
-        self.counts.record_failure(format!("{}/{key}: version {}: {cause}", self.pair.bucket, version.id));
-    }
-
     /// Deletes the versions that no lock protects.
-    async fn delete_unlocked_versions(&self, key: &str, target_versions: &[RemoteVersion]) {
+    pub(super) async fn delete_unlocked_versions(&self, key: &str, target_versions: &[RemoteVersion]) {
         for version in target_versions {
             let mut request = self.pair.target_version(key, &version.id).build_request(Method::DELETE, None);
             if self.pair.target_has_locks {

@@ -25,7 +25,7 @@ pub fn to_listed_version(version: &StoredVersion) -> RemoteVersion {
                 |(name, value): &(String, Vec<u8>)| (name.clone(), String::from_utf8_lossy(value).into_owned());
             let headers = returned_headers(object).map(to_text).collect();
             let metadata = ListedMetadata { headers, tags: object.header_text(TAGS_HEADER).to_owned() };
-            let etag = object.header_text("etag").to_owned();
+            let etag = object.etag().to_owned();
             RemoteVersion { etag, size: object.size(), metadata: Some(Box::new(metadata)), ..listed }
         }
     }
@@ -46,7 +46,7 @@ pub fn response_headers(object: &StoredObject, part: Option<usize>) -> HeaderMap
         is_complete &= header.is_some_and(|(name, value)| headers.try_append(name, value).is_ok());
     };
     returned_headers(object).for_each(|(name, value)| append(name, value));
-    append(header::ETAG.as_str(), object.header_text("etag").as_bytes());
+    append(header::ETAG.as_str(), object.etag().as_bytes());
     let checksum = object.checksum();
     if let Ok(Some(checksum)) = &checksum {
         let name = format!("x-amz-checksum-{}", checksum.algorithm);

@@ -1,10 +1,16 @@
 //! Lists and looks up the versions in MinIO's directories, without blocking the runtime.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use anyhow::{Context, Result, bail};
-use cairn_cli_minio_disks::{BucketSettings, ContentReader, KeyListing, MinioDisks, StoredObject, VersionState};
+use cairn_cli_common::confirm::format_count;
+use cairn_cli_minio_disks::{
+    BucketSettings, ContentReader, KeyListing, MinioDisks, POOL_LIST_KEY, SYSTEM_DIRECTORY, StoredObject,
+    UnservedFiles, VerifiedContent, VersionState, activity_stamp,
+};
 use cairn_gateway_remote::list::RemoteKeyVersions;
 use cairn_storage_base::runtime;
 use parking_lot::Mutex;
@@ -30,8 +36,10 @@ pub struct DiskSource {
     versions: Mutex<VersionCache>,
     /// The settings of the bucket that was used last.
     settings: Mutex<Option<(String, Arc<BucketSettings>)>>,
-    /// Lines for "Not copied" that listings have found.
-    omissions: Mutex<Vec<String>>,
+    /// What the finished listings have found beside the versions, by bucket.
+    unserved_files: Mutex<BTreeMap<String, UnservedFiles>>,
+    /// The directories, and their activity stamp from before they were opened. A kept volume has its own check.
+    activity: Option<(Vec<PathBuf>, u64)>,
     pub(super) has_reconstructed: Arc<AtomicBool>,
     pub(super) buffers: BlockBuffers,
 }
@@ -49,18 +57,44 @@ impl DiskListing {
 }
 
 impl DiskSource {
-    pub fn new(disks: Arc<MinioDisks>, label: String, tolerates_lost_settings: bool) -> Self {
+    /// # Errors
+    /// See [`MinioDisks::open`].
+    pub async fn open(
+        directories: Vec<PathBuf>,
+        has_random_etags: bool,
+        tolerates_lost_settings: bool,
+    ) -> Result<Self> {
+        let label = directories.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ");
+        let open = move || {
+            let stamp = activity_stamp(&directories);
+            let disks = Arc::new(MinioDisks::open(&directories, std::env::temp_dir(), has_random_etags)?);
+            Ok(Self {
+                label,
+                tolerates_lost_settings,
+                activity: Some((directories, stamp)),
+                ..Self::for_kept_volume(disks)
+            })
+        };
+        runtime::spawn_blocking(open).await?
+    }
+
+    pub fn for_kept_volume(disks: Arc<MinioDisks>) -> Self {
         Self {
             disks,
-            label,
-            tolerates_lost_settings,
+            label: "MinIO's directories".to_owned(),
+            tolerates_lost_settings: false,
             buckets: OnceCell::new(),
             versions: Mutex::default(),
             settings: Mutex::default(),
-            omissions: Mutex::default(),
+            unserved_files: Mutex::default(),
+            activity: None,
             has_reconstructed: Arc::default(),
             buffers: BlockBuffers::default(),
         }
+    }
+
+    pub fn has_random_etags(&self) -> bool {
+        self.disks.has_random_etags()
     }
 
     async fn read_disks<T: Send + 'static>(
@@ -92,10 +126,7 @@ impl DiskSource {
                 return Ok(());
             }
         }
-        let describe = |path: std::path::PathBuf| {
-            format!("{bucket}: plain files that MinIO neither wrote nor served, such as {}", path.display())
-        };
-        self.omissions.lock().extend(listing.stray_file().map(describe));
+        self.unserved_files.lock().insert(bucket.to_owned(), listing.into_unserved_files());
         Ok(())
     }
 
@@ -132,17 +163,22 @@ impl DiskSource {
     /// # Errors
     /// The cause and the remedy.
     pub async fn check_readable(&self, bucket: &str, key: &str, id: &str, reads_content: bool) -> Result<()> {
-        let object = self.find_object(bucket, key, Some(id)).await?.context(VANISHED_MESSAGE)?;
-        let size = object.size();
-        let mut reader = ContentReader::new(object, 0..size)?;
-        if !reads_content {
-            return Ok(());
-        }
-        self.read_disks(move |_| {
-            while reader.read_next_block()?.is_some() {}
-            Ok(())
-        })
-        .await
+        let object = self.require_object(bucket, key, id).await?;
+        if reads_content { self.verify(object).await.map(drop) } else { object.check_supported() }
+    }
+
+    /// Returns a version that was listed.
+    ///
+    /// # Errors
+    /// It is gone, or its metadata cannot be read.
+    pub async fn require_object(&self, bucket: &str, key: &str, id: &str) -> Result<Arc<StoredObject>> {
+        self.find_object(bucket, key, Some(id)).await?.context(VANISHED_MESSAGE)
+    }
+
+    /// # Errors
+    /// See [`ContentReader::verify`].
+    pub async fn verify(&self, object: Arc<StoredObject>) -> Result<VerifiedContent> {
+        self.read_disks(move |_| ContentReader::verify(&object)).await
     }
 
     /// Returns the buckets in order, as they were at the first call.
@@ -173,13 +209,61 @@ impl DiskSource {
         export.context("none is imported, because an unreadable policy or group may have denied access")
     }
 
+    /// Records the files of other programs as missing, since deleting MinIO's directories would delete them too. Call it
+    /// after all buckets were listed.
+    ///
+    /// # Errors
+    /// A drive cannot be listed.
+    pub async fn record_foreign_files(&self, counts: &ImportTotals) -> Result<()> {
+        let buckets = self.bucket_names().await?.to_vec();
+        for name in self.read_disks(move |disks| disks.list_foreign_entries(&buckets)).await? {
+            counts.record_missing(&name, "", "it is in MinIO's directories, but is not a bucket");
+        }
+        for (bucket, files) in &mut *self.unserved_files.lock() {
+            for path in std::mem::take(&mut files.stray_files) {
+                let subject = if path.is_empty() { "it has further plain files" } else { "it is a plain file" };
+                counts.record_missing(bucket, &path, &format!("{subject} that MinIO neither wrote nor served"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a failure if MinIO has started, written or deleted since the directories were opened.
+    ///
+    /// # Errors
+    /// The check was cancelled.
+    pub async fn record_if_minio_was_active(&self, counts: &ImportTotals) -> Result<()> {
+        let Some((directories, stamp)) = self.activity.clone() else { return Ok(()) };
+        if runtime::spawn_blocking(move || activity_stamp(&directories)).await? != stamp {
+            let failure = "MinIO has written to its directories meanwhile, so objects may have been missed; stop MinIO, \
+                           and repeat the command";
+            counts.record_failure(failure.to_owned());
+        }
+        Ok(())
+    }
+
     /// Adds to the output what the run has learned about the drives.
     pub async fn record_findings(&self, counts: &ImportTotals) {
         counts.problems.lock().extend(self.disks.notes().iter().cloned());
         if self.has_reconstructed.load(Relaxed) {
             counts.problems.lock().push("missing or damaged shards were reconstructed from parity".to_owned());
         }
-        self.omissions.lock().drain(..).for_each(|line| counts.omissions.add(line));
+        if let Some(cause) = self.disks.pool_list_failure() {
+            counts.record_missing(SYSTEM_DIRECTORY, POOL_LIST_KEY, cause);
+        }
+        for (bucket, UnservedFiles { stray_files, leftover_keys }) in &*self.unserved_files.lock() {
+            if let Some(path) = stray_files.last() {
+                counts
+                    .omissions
+                    .add(format!("{bucket}: plain files that MinIO neither wrote nor served, such as {path}"));
+            }
+            if let Some((count, first)) = leftover_keys {
+                counts.omissions.add(format!(
+                    "{bucket}: {} on fewer than half of the drives, which MinIO counts as deleted, such as {first}",
+                    format_count(*count, "key")
+                ));
+            }
+        }
         if self.read_disks(|disks| Ok(disks.has_unfinished_uploads())).await.unwrap_or(true) {
             counts.omissions.add("the unfinished multipart uploads");
         }
