@@ -20,9 +20,8 @@ const VOTER_BYTES_PER_VERSION: f64 = 300.0;
 const VOTER_BYTES_PER_CHUNK: f64 = 200.0;
 /// The bytes of a piece's rows in its disk's index.
 const INDEX_BYTES_PER_PIECE: f64 = 200.0;
-/// The bytes that RocksDB preallocates for the write-ahead log of each database, and for the manifests of both.
-const PREALLOCATED_LOG_BYTES: u64 = 18 << 20;
-const PREALLOCATED_MANIFEST_BYTES: u64 = 8 << 20;
+/// The bytes that RocksDB preallocates for a disk's two databases: a write-ahead log and a manifest for each.
+const PREALLOCATED_BYTES: u64 = 2 * (18 + 4) * (1 << 20);
 
 /// A disk of a server that has not started yet.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +58,7 @@ pub fn estimate_footprints(
     chunk_size: u64,
     objects: &PlannedObjects,
 ) -> Vec<u64> {
+    // Voters begin on the first disks, and move only to disks that have space.
     let (voters, others) = disks.split_at(disks.len().min(2 * usize::from(layout.failures) + 1));
     let map = first_map(disks, layout);
     let share_within_limit = (inline_limit(voters, others) as f64 / inline_bytes(objects).max(1.0)).min(1.0);
@@ -92,8 +92,7 @@ pub fn estimate_footprints(
         });
         let log_bytes = voter_log_bytes(disk, voter_bytes as u64);
         let voter_bytes = if index < voters.len() { voter_bytes + log_bytes as f64 } else { 0.0 };
-        let fixed_bytes =
-            ballast::target_len(disk.reserve_bytes) + PREALLOCATED_LOG_BYTES + PREALLOCATED_MANIFEST_BYTES;
+        let fixed_bytes = ballast::target_len(disk.reserve_bytes) + PREALLOCATED_BYTES;
         (piece_bytes.sum::<f64>() + voter_bytes + fixed_bytes as f64) as u64
     };
     disks.iter().zip(&map.disks).enumerate().map(footprint).collect()
@@ -125,7 +124,7 @@ fn inline_limit(voters: &[PlannedDisk], others: &[PlannedDisk]) -> u64 {
 /// Raft logs of all groups together shrink to less than the limit of one.
 fn voter_log_bytes(disk: &PlannedDisk, state_bytes: u64) -> u64 {
     let limit = RaftSettings::default().log_bytes + disk.reserve_bytes / 4;
-    PREALLOCATED_LOG_BYTES + state_bytes.saturating_mul(2).min(limit)
+    state_bytes.saturating_mul(2).min(limit)
 }
 
 /// Returns the map with which the server will form its cluster.
