@@ -17,7 +17,6 @@ pub mod fuzz;
 mod garbage_state;
 mod history;
 mod list;
-mod manifest;
 #[cfg(test)]
 mod model;
 mod needed;
@@ -37,7 +36,7 @@ mod usage;
 mod versions;
 mod view;
 
-use cairn_storage_schema::{self as schema, error, stored};
+use cairn_storage_schema::{self as schema, error, manifest, stored};
 
 pub use error::MetaError;
 pub use schema::column_families;

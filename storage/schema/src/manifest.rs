@@ -6,15 +6,15 @@
 
 use cairn_storage_api::meta::record::ChunkEntry;
 
-use crate::schema::PagePosition;
+use crate::PagePosition;
 use crate::stored::PartEntry;
 
 /// Entries per page: small enough that a range read decodes little, large enough that a body of gigabytes has few
 /// pages.
-pub(crate) const ENTRIES_PER_PAGE: usize = 256;
+pub const ENTRIES_PER_PAGE: usize = 256;
 
 /// An entry of a manifest's page: a chunk or a part.
-pub(crate) trait ManifestEntry: Clone {
+pub trait ManifestEntry: Clone {
     /// The number of body bytes that the entry covers.
     fn size(&self) -> u64;
 }
@@ -32,7 +32,7 @@ impl ManifestEntry for PartEntry {
 }
 
 /// Splits `entries` into pages, each with its position.
-pub(crate) fn split_into_pages<E: ManifestEntry>(entries: &[E]) -> impl Iterator<Item = (PagePosition, &[E])> {
+pub fn split_into_pages<E: ManifestEntry>(entries: &[E]) -> impl Iterator<Item = (PagePosition, &[E])> {
     let mut next = PagePosition { offset: 0, entry: 0 };
     entries.chunks(ENTRIES_PER_PAGE).map(move |page| {
         let position = next;
@@ -43,7 +43,7 @@ pub(crate) fn split_into_pages<E: ManifestEntry>(entries: &[E]) -> impl Iterator
 }
 
 /// Pairs each entry of a page with the offset of its first byte, given the page's offset `start`.
-pub(crate) fn with_offsets<E: ManifestEntry>(start: u64, page: Vec<E>) -> impl Iterator<Item = (u64, E)> {
+pub fn with_offsets<E: ManifestEntry>(start: u64, page: Vec<E>) -> impl Iterator<Item = (u64, E)> {
     let mut next = start;
     page.into_iter().map(move |entry| {
         let offset = next;
@@ -53,7 +53,7 @@ pub(crate) fn with_offsets<E: ManifestEntry>(start: u64, page: Vec<E>) -> impl I
 }
 
 /// Returns the position of the page that would contain part `number`, if any.
-pub(crate) fn find_page_for_part(index: &[(u16, PagePosition)], number: u16) -> Option<PagePosition> {
+pub fn find_page_for_part(index: &[(u16, PagePosition)], number: u16) -> Option<PagePosition> {
     let after = index.partition_point(|(first, _)| *first <= number);
     index.get(after.checked_sub(1)?).map(|(_, position)| *position)
 }
