@@ -6,11 +6,11 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use md5::Md5;
 
-use crate::evidence::{EvidenceCheck, VerifiedContent};
+use crate::evidence::EvidenceCheck;
 use crate::metadata::{BLOCK_LEN, ObjectEncoding};
 use crate::s2;
 use crate::shards::PartBlocks;
-use crate::version::StoredObject;
+use crate::version::{StoredObject, VerifiedContent};
 
 /// Returns only bytes whose bitrot checksums are right. If the range is the whole object, the last block is withheld
 /// unless the whole agrees with its [evidence](crate::Evidence).

@@ -9,26 +9,7 @@ use md5::{Digest, Md5};
 
 use crate::layout::IMPORT_OVER_S3;
 use crate::metadata::ObjectEncoding;
-use crate::version::StoredObject;
-
-/// What confirms the content of a version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Evidence {
-    /// The MD5 of the content, or of the MD5s of its parts.
-    ETag,
-    Checksum,
-    /// At least two spare shards agree with each block. That exposes any two wrong shards, but not the order of parts.
-    Parity,
-    None,
-}
-
-/// The result of reading a whole object.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VerifiedContent {
-    pub evidence: Evidence,
-    /// See [`ContentHasher::for_etag`].
-    pub computed_etag: String,
-}
+use crate::version::{Evidence, StoredObject, VerifiedContent};
 
 /// Hashes an object's bytes, either whole or as S3 does for a multipart upload: each part, and then their digests.
 pub struct ContentHasher {

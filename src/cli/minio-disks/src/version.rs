@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 
 use crate::checksum::StoredChecksum;
 use crate::drive::{Drive, FileStamp};
-use crate::evidence::VerifiedContent;
 use crate::layout::IMPORT_OVER_S3;
 use crate::metadata::{ObjectEncoding, ObjectLayout, VersionAttributes};
 
@@ -38,6 +37,25 @@ pub struct StoredObject {
     pub(crate) may_have_random_etag: bool,
     /// Set by the first read of the whole content that succeeds.
     pub(crate) verified: OnceLock<VerifiedContent>,
+}
+
+/// What confirms the content of a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Evidence {
+    /// The MD5 of the content, or of the MD5s of its parts.
+    ETag,
+    Checksum,
+    /// At least two spare shards agree with each block. That exposes any two wrong shards, but not the order of parts.
+    Parity,
+    None,
+}
+
+/// The result of reading a whole object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VerifiedContent {
+    pub evidence: Evidence,
+    /// See [`crate::ContentHasher::for_etag`].
+    pub computed_etag: String,
 }
 
 /// The place of one shard of each block.
