@@ -113,7 +113,10 @@ fn list_names(versions: &NamedVersions) -> String {
 fn describe_wrong_copies(progress: &RepairProgress, level: ClusterLevel) -> Option<String> {
     let remedy = match level < REPAIR_LEVEL {
         true => "Keep MinIO's files, and run `cairn upgrade finish`; the server then repairs them",
-        false => "Their repair failed. Keep MinIO's files, and run `cairn import repair` with their directories",
+        false => {
+            "Keep MinIO's files. The log says why their repair failed; the server tries again after ten minutes or more, \
+             and at its next start"
+        }
     };
     let names = list_names(&progress.wrong);
     (progress.wrong.count > 0)

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 from harness.minio_contents import ROOT, content, mc, writer
-from harness.minio_copies import read_buckets, upload_parts
+from harness.minio_copies import read_buckets, touch, upload_parts
 from harness.minio_drives import empty_target, run_import, server_with_minios_root, swap_files, unpack_fixture
 from harness.minio_server import running_minio
 from harness.readme_examples import CLIENTS, run_example
@@ -71,12 +71,18 @@ def test_copied_objects_keep_their_bytes_and_verify_tells_when_the_files_can_go(
     s3 = target.service.client()
     s3.delete_object(Bucket="files", Key="touched-0")
     s3.put_object(Bucket="files", Key="touched-2", Body=os.urandom(300_000))
+    touch(s3, "files", "touched-4")
     (drives[0] / "files/notes.txt").touch()
     (drives[1] / "thesis.pdf").touch()
     refused = run_import(target, *drives, command="verify", ok=False)
     names = ["files/notes.txt", "files/touched-0", "files/touched-2", "thesis.pdf"]
     assert (named(refused), refused["can_delete"]) == (names, False)
-    assert "Cairn lacks" in run_import(target, *drives, "--dry-run", "--repair", ok=False)["stderr"]
+    assert ["same size" in problem for problem in sorted(refused["problems"])] == [False, False, True, False]
+    check = ["--dry-run", "--repair", "--give-up=files/touched-2"]
+    assert "Cairn lacks" in run_import(target, *drives, *check, ok=False)["stderr"]
+    # The bytes of the client have the original's size, and an ETag that cannot be compared with a multipart one.
+    assert run_import(target, *drives, "--give-up=files/touched-0", ok=False)["newer_in_target"] == 1
+    assert "touched-0" not in keys_in(target, "files")
     flags = [f"--give-up={name}" for name in names]
     assert run_import(target, *drives, *flags[1:], command="verify", ok=False)["failed"] == 1
     assert run_import(target, *drives, *flags, command="verify")["given_up"] == 4

@@ -122,6 +122,10 @@ def test_compressed_objects_are_read_and_encrypted_ones_and_identities_are_named
             eventually(lambda: minio_contents.mc(minio, tmp_path, "admin user info old reader", ok=None))
             keys = {"CAIRN_SOURCE_ACCESS_KEY": ROOT.access_key, "CAIRN_SOURCE_SECRET_KEY": ROOT.secret_key}
             assert run_import(target, minio.url, **keys)["versions_copied"] == 2
+        problems = run_import(target, tmp_path / "drive{1...4}", command="verify", ok=False)["problems"]
+        assert ["only MinIO can read the original" in problem for problem in problems] == [True, True]
+        given_up = ["--give-up=plain/secret", "--give-up=versioned/secret"]
+        run_import(target, tmp_path / "drive{1...4}", *given_up, command="verify")
 
 
 def test_minio_starts_again_beside_cairn_and_only_its_writes_are_noticed(tmp_path):

@@ -22,10 +22,10 @@ fn map<const N: usize>(fields: [(&str, Value); N]) -> Value {
     Value::Map(fields.map(|(name, value)| (name.into(), value)).into())
 }
 
-/// Returns the header and the record of an inline object. `id` fills its version id.
+/// Returns the header and the record of an inline object without the inline flag, as a copy may leave it.
+/// `id` fills its version id.
 fn object_entry(id: u8, flags: u8, block_len: u64, internal: (&str, &str)) -> [Value; 2] {
     let five = || Value::Array(vec![5.into()]);
-    let inline = ("x-minio-internal-inline-data", "true".as_bytes().into());
     let object = map([
         ("DDir", vec![9u8; 16].into()),
         ("EcAlgo", 1.into()),
@@ -38,7 +38,7 @@ fn object_entry(id: u8, flags: u8, block_len: u64, internal: (&str, &str)) -> [V
         ("PartSizes", five()),
         ("PartASizes", five()),
         ("Size", 5.into()),
-        ("MetaSys", map([inline, (internal.0, internal.1.as_bytes().into())])),
+        ("MetaSys", map([(internal.0, internal.1.as_bytes().into())])),
         ("MetaUsr", map([("etag", "5d41402abc4b2a76b9719d911017c592".into())])),
     ]);
     let header = vec![vec![id; 16].into(), u64::from(id).into(), vec![0u8; 4].into(), 1.into(), flags.into()];

@@ -73,7 +73,8 @@ pub enum ImportKind {
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct GiveUpOption {
-    /// Succeed even if this data stays only in the source: BUCKET, BUCKET/KEY or BUCKET/PREFIX*. May be repeated.
+    /// Leave these keys alone, and succeed even if they are only in the source: BUCKET, BUCKET/KEY or BUCKET/PREFIX*. May
+    /// be repeated.
     #[arg(long = "give-up", value_name = "NAME")]
     pub names: Vec<GivenUpName>,
 }

@@ -29,6 +29,8 @@ pub enum CopyVerdict {
     Wrong,
     /// A client has deleted or overwritten it since it was listed, or it is another object of the same size and time.
     NoCopy,
+    /// The ETag does not confirm it, and only MinIO can read the original, which no import took from its directories.
+    Incomparable,
 }
 
 /// The context of an error that comes from the target, and not from the source.
@@ -70,6 +72,9 @@ impl BucketPair {
         // This needs none of MinIO's shards, and so does not depend on how they are decoded.
         if computed_etag == object.etag() {
             return Ok(CopyVerdict::Matches(Evidence::ETag));
+        }
+        if object.check_supported().is_err() {
+            return Ok(CopyVerdict::Incomparable);
         }
         // A copy has another ETag if its original was too long for one PUT, or if release 0.5.0 dropped an empty part.
         let may_have_other_parts = !version.etag.contains('-') || object.part_sizes().any(|len| len == 0);
@@ -121,6 +126,12 @@ impl BucketPair {
         self.ensure_can_repair()?;
         let etag = match self.replace_content(key, version, copy).await {
             Err(error) if error_status(&error) == Some(StatusCode::PRECONDITION_FAILED) => return Ok(false),
+            Err(error) if error_status(&error) == Some(StatusCode::FORBIDDEN) => {
+                return Err(error.context(
+                    "the copy has wrong bytes, and its repair was denied; if the bucket's policy denies uploads, remove it \
+                     until the repair is done",
+                ));
+            }
             result => result.context("the copy has wrong bytes, and could not be repaired")?,
         };
         let verdict = self.check_copy(key, version, &RemoteVersion { etag, ..copy.clone() }, CheckDepth::Bytes).await?;

@@ -86,6 +86,11 @@ impl BucketImport {
             if !self.repair && unchanged::is_key_known_unchanged(&versions, &target_versions, self.quick) {
                 self.counts.keys.fetch_add(1, Relaxed);
                 self.counts.unchanged.fetch_add(1, Relaxed);
+            } else if self.counts.is_given_up(bucket, &key) {
+                self.counts.keys.fetch_add(u64::from(!versions.is_empty()), Relaxed);
+                if without_copy(&versions, &target_versions).next().is_some() {
+                    self.counts.record_missing(bucket, &key, "it is left in the source");
+                }
             } else {
                 let permit = self.worker_permits.clone().acquire_owned().await?;
                 let bucket_import = self.clone();

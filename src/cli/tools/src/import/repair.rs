@@ -50,7 +50,7 @@ impl BucketImport {
         for VersionCopies { version, copies } in find_copies(versions, &target_versions) {
             for copy in copies.into_iter().filter(|copy| copy.etag.contains('-')) {
                 let is_repaired = match pair.check_copy(key, version, copy, CheckDepth::Digests).await {
-                    Ok(CopyVerdict::Matches(_) | CopyVerdict::NoCopy) => Ok(false),
+                    Ok(CopyVerdict::Matches(_) | CopyVerdict::NoCopy | CopyVerdict::Incomparable) => Ok(false),
                     // A kept volume whose import began below level 8 must not serve these bytes while it waits for that.
                     Ok(CopyVerdict::Wrong) if self.owns_target && pair.ensure_can_repair().is_err() => {
                         self.delete_unlocked_versions(key, &target_versions).await;

@@ -62,7 +62,7 @@ impl BackgroundRepair {
         }
     }
 
-    /// Names the first of the repaired versions.
+    /// Names the first of the repaired versions, and counts those whose ETags cannot be checked.
     pub fn notes(&self) -> Vec<String> {
         self.audit.counts.problems.lock().clone()
     }
@@ -95,6 +95,7 @@ impl BackgroundRepair {
             let key = "admin/v1/fsck/etags";
             let request = RemoteRequest { method: Method::POST, bucket: "_cairn", key, ..RemoteRequest::default() };
             let mut next = Some(ETagCursor::default());
+            let mut sealed = 0;
             while let Some(cursor) = next {
                 let page = target.send_with_retries(&request, &serde_json::to_vec(&cursor)?).await?.bytes().await?;
                 let page: ETagPage = serde_json::from_slice(&page)?;
@@ -105,7 +106,14 @@ impl BackgroundRepair {
                 for name in page.unreadable {
                     self.audit.counts.record_failure(format!("{name}: it cannot be read"));
                 }
+                sealed += page.sealed;
                 next = page.next;
+            }
+            if sealed > 0 {
+                let note = format!(
+                    "only MinIO's files can confirm multipart versions with SSE-KMS, of which there are {sealed}"
+                );
+                self.audit.counts.problems.lock().push(note);
             }
             Ok(())
         })

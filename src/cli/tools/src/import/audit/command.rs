@@ -80,7 +80,8 @@ pub(in crate::import) async fn run_command(
         AuditMode::Repair => ensure!(failed == 0, "{failures}: some copies are wrong, or could not be checked"),
         AuditMode::Verify => ensure!(
             failed == 0,
-            "do not delete MinIO's files: {failures}. Import what is missing, or name what you do not need with --give-up"
+            "do not delete MinIO's files: {failures}. Name what you do not need with --give-up. `cairn import minio` \
+             with the same flags copies the rest, even if a client has deleted it"
         ),
     }
     Ok(())
@@ -107,6 +108,6 @@ fn print_text(audit: &Audit) {
     summary::print_lines(&counts.omissions.lines());
     if counts.failed.load(Relaxed) == 0 {
         let exception = if counts.given_up_count.load(Relaxed) > 0 { " that you have not given up" } else { "" };
-        outln!("Cairn has every object version{exception}. MinIO's files can be deleted.");
+        outln!("Cairn has every object version{exception}. MinIO's files can be deleted if it is stopped.");
     }
 }

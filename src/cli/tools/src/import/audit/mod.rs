@@ -6,12 +6,14 @@
 mod background;
 mod command;
 
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::Result;
 use cairn_cli_common::store::{RemoteStore, s3_error_code};
+use cairn_cli_minio_disks::Evidence;
 use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::runtime;
 use futures::TryStreamExt;
@@ -28,6 +30,12 @@ use super::stores::ImportSource;
 
 /// How many objects a status names. Each is also a failure, and all failures are logged.
 const MAX_NAMED_OBJECTS: usize = 20;
+
+const WRONG_CAUSE: &str = "the copy has wrong bytes; run `cairn import repair` with the same directories";
+const INCOMPARABLE_CAUSE: &str = "it is in Cairn, but only MinIO can read the original; compare them with `cairn import \
+                                  minio URL --report FILE --read-all`, and then give it up";
+const SAME_SIZE_DETAIL: &str = "; Cairn has other bytes of the same size under this key, which may be a client's copy of \
+                                a wrong import, so check those before you give it up";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AuditMode {
@@ -120,19 +128,17 @@ impl Audit {
     ) {
         self.counts.keys.fetch_add(u64::from(!versions.is_empty()), Relaxed);
         let matches = find_copies(versions, target_versions);
+        let matched_ids: HashSet<_> = matches.iter().flat_map(|found| &found.copies).map(|copy| &copy.id).collect();
         for VersionCopies { version, copies } in &matches {
             let mut has_copy = false;
             for copy in copies.iter().filter(|copy| self.mode == AuditMode::Verify || copy.etag.contains('-')) {
-                match self.audit_copy(pair, key, version, copy).await {
-                    Ok(is_present) => has_copy |= is_present,
-                    Err(error) => {
-                        has_copy = true;
-                        self.counts.record_failure(format!("{}/{key}: version {}: {error:#}", pair.bucket, copy.id));
-                    }
-                }
+                has_copy |= self.audit_copy(pair, key, version, copy).await;
             }
             if self.mode == AuditMode::Verify && !has_copy {
-                self.record_missing_version(pair, key, version).await;
+                let is_candidate = |other: &&RemoteVersion| {
+                    !other.is_marker && other.size == version.size && !matched_ids.contains(&other.id)
+                };
+                self.audit_missing_version(pair, key, version, target_versions.iter().rfind(is_candidate)).await;
             }
         }
         let is_hidden = target_versions.last().is_some_and(|newest| newest.is_marker)
@@ -144,44 +150,59 @@ impl Audit {
     }
 
     /// Returns whether the copy still exists, and is one of `version`.
-    ///
-    /// # Errors
-    /// It is wrong and stays so, or it cannot be checked.
-    async fn audit_copy(
+    async fn audit_copy(&self, pair: &BucketPair, key: &str, version: &RemoteVersion, copy: &RemoteVersion) -> bool {
+        let depth = if self.mode == AuditMode::Verify { CheckDepth::Bytes } else { CheckDepth::Digests };
+        let record_unchecked =
+            |cause: &str| self.counts.record_missing(&pair.bucket, key, &format!("version {}: {cause}", copy.id));
+        match (pair.check_copy(key, version, copy, depth).await, self.mode) {
+            (Ok(CopyVerdict::NoCopy), _) => return false,
+            (Ok(CopyVerdict::Matches(evidence)), _) => self.record_match(evidence),
+            (Ok(CopyVerdict::Incomparable), AuditMode::Repair) => {}
+            (Ok(CopyVerdict::Incomparable), AuditMode::Verify) => record_unchecked(INCOMPARABLE_CAUSE),
+            (Ok(CopyVerdict::Wrong), AuditMode::Verify) => self.record_wrong_copy(pair, key, copy, WRONG_CAUSE),
+            (Ok(CopyVerdict::Wrong), AuditMode::Repair) => match pair.repair_copy(key, version, copy).await {
+                Ok(true) => self.counts.record_repair(&pair.bucket, key, &copy.id),
+                Ok(false) => return false,
+                Err(error) => self.record_wrong_copy(pair, key, copy, &format!("{error:#}")),
+            },
+            (Err(error), _) => record_unchecked(&format!("{error:#}")),
+        }
+        true
+    }
+
+    fn record_match(&self, evidence: Evidence) {
+        self.matching.fetch_add(1, Relaxed);
+        self.counts.evidence.lock().add(evidence);
+    }
+
+    /// A wrong copy cannot be given up, because Cairn would go on serving it.
+    fn record_wrong_copy(&self, pair: &BucketPair, key: &str, copy: &RemoteVersion, cause: &str) {
+        self.wrong.lock().add(format!("{}/{key}", pair.bucket));
+        self.counts.record_failure(format!("{}/{key}: version {}: {cause}", pair.bucket, copy.id));
+    }
+
+    /// `same_size` is a version that a client has written under the key. A copy of an object onto itself is one, and has
+    /// another ETag.
+    async fn audit_missing_version(
         &self,
         pair: &BucketPair,
         key: &str,
         version: &RemoteVersion,
-        copy: &RemoteVersion,
-    ) -> Result<bool> {
-        let depth = if self.mode == AuditMode::Verify { CheckDepth::Bytes } else { CheckDepth::Digests };
-        let repaired = match (pair.check_copy(key, version, copy, depth).await?, self.mode) {
-            (CopyVerdict::NoCopy, _) => return Ok(false),
-            (CopyVerdict::Matches(evidence), _) => {
-                self.matching.fetch_add(1, Relaxed);
-                self.counts.evidence.lock().add(evidence);
-                return Ok(true);
-            }
-            (CopyVerdict::Wrong, AuditMode::Verify) => {
-                Err(anyhow::anyhow!("the copy has wrong bytes; run `cairn import repair` with the same directories"))
-            }
-            (CopyVerdict::Wrong, AuditMode::Repair) => pair.repair_copy(key, version, copy).await,
-        };
-        match repaired {
-            Ok(true) => self.counts.record_repair(&pair.bucket, key, &copy.id),
-            Ok(false) => {}
-            Err(_) => self.wrong.lock().add(format!("{}/{key}", pair.bucket)),
-        }
-        repaired
-    }
-
-    async fn record_missing_version(&self, pair: &BucketPair, key: &str, version: &RemoteVersion) {
+        same_size: Option<&RemoteVersion>,
+    ) {
         let readable = match &pair.disks {
             Some(disks) => disks.check_readable(&pair.bucket, key, &version.id, false).await,
             None => Ok(()),
         };
-        let cause = readable.map_or_else(|error| format!(", and {error:#}"), |()| String::new());
+        let detail = match (readable, same_size) {
+            (Err(error), _) => format!(", and {error:#}"),
+            (Ok(()), None) => String::new(),
+            (Ok(()), Some(other)) => match pair.check_copy(key, version, other, CheckDepth::Bytes).await {
+                Ok(CopyVerdict::Matches(evidence)) => return self.record_match(evidence),
+                _ => SAME_SIZE_DETAIL.to_owned(),
+            },
+        };
         self.missing.fetch_add(1, Relaxed);
-        self.counts.record_missing(&pair.bucket, key, &format!("version {}: it is only in MinIO{cause}", version.id));
+        self.counts.record_missing(&pair.bucket, key, &format!("version {}: it is only in MinIO{detail}", version.id));
     }
 }
