@@ -36,7 +36,7 @@ mod usage;
 mod versions;
 mod view;
 
-use cairn_storage_schema::{self as schema, error, manifest, stored};
+use cairn_storage_schema::{self as schema, error, paging, stored};
 
 pub use error::MetaError;
 pub use schema::column_families;

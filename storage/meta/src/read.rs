@@ -8,9 +8,9 @@ use cairn_storage_base::types::ManifestId;
 
 use crate::error::MetaError;
 use crate::list::{MAX_RESULT_ENTRIES, decode_key_text};
-use crate::manifest::{ManifestEntry, find_page_for_part, with_offsets};
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
+use crate::paging::{ManifestEntry, find_page_for_part, with_offsets};
 use crate::schema::{KeyRange, PagePosition, parse_page_position};
 use crate::stored::{self, ChunkPage, InlineBody, ManifestHeader, ManifestKind, PartEntry, PartPage, StoredValue};
 use crate::versions;

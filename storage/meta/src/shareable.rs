@@ -6,8 +6,8 @@ use cairn_storage_api::meta::record::{ChunkEntry, ShareableChunks, StoredBody};
 use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId};
 
 use crate::error::MetaError;
-use crate::manifest::{ManifestEntry, with_offsets};
 use crate::overlay::StateReader;
+use crate::paging::{ManifestEntry, with_offsets};
 use crate::schema::{KeyBuilder, PagePosition};
 use crate::stored::{ChunkPage, ManifestHeader, ManifestKind, PartPage};
 

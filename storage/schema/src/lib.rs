@@ -12,7 +12,7 @@ pub mod error;
 mod events;
 pub mod history;
 mod identities;
-pub mod manifest;
+pub mod paging;
 pub mod replication;
 pub mod stored;
 mod tables;

@@ -14,9 +14,9 @@ use super::ledger::{HeldContent, HoldChange};
 use super::uploads::MAX_PARTS;
 use super::{ApplyResult, CommandApplier, add_saturating, require_valid};
 use crate::error::MetaError;
-use crate::manifest::ENTRIES_PER_PAGE;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
+use crate::paging::ENTRIES_PER_PAGE;
 use crate::schema::PagePosition;
 use crate::stored::{ManifestHeader, ManifestKind, PartEntry, PartPage};
 

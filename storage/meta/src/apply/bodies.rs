@@ -7,8 +7,8 @@ use cairn_storage_base::types::{DiskId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, MAX_
 use super::repair::CopyEvidence;
 use super::{ApplyResult, CommandApplier, add_saturating, require_valid, subtract_saturating};
 use crate::error::MetaError;
-use crate::manifest;
 use crate::overlay::StateReader;
+use crate::paging;
 use crate::stored::pending::StoredPendingWrite;
 use crate::stored::{ChunkPage, InlineBody, ManifestHeader, ManifestKind, PresenceFlag};
 
@@ -87,7 +87,7 @@ impl CommandApplier<'_> {
     }
 
     fn write_chunk_pages_and_references(&mut self, id: ManifestId, chunks: &[ChunkEntry]) -> Result<(), MetaError> {
-        for (page_position, page) in manifest::split_into_pages(chunks) {
+        for (page_position, page) in paging::split_into_pages(chunks) {
             self.overlay.put(self.keys.manifest_page(id, page_position), &ChunkPage(page.to_vec()))?;
         }
         for chunk in chunks {

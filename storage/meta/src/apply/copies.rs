@@ -7,8 +7,8 @@ use cairn_storage_base::types::{BucketId, ManifestId};
 
 use super::uploads::PutPartArgs;
 use super::{ApplyResult, CommandApplier, require_valid};
-use crate::manifest::ManifestEntry;
 use crate::object_ref::ObjectRef;
+use crate::paging::ManifestEntry;
 use crate::shareable;
 use crate::stored::ManifestHeader;
 

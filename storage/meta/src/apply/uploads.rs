@@ -14,9 +14,9 @@ use super::counter::subtract_or_report_underflow;
 use super::objects::NewVersionFields;
 use super::{ApplyResult, CommandApplier, add_saturating, check_object_key, require_valid, subtract_saturating};
 use crate::error::MetaError;
-use crate::manifest;
 use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
+use crate::paging;
 use crate::schema::KEY_PREFIX_LEN;
 use crate::stored::{self, KeySuffix, ManifestHeader, ManifestKind, PartEntry, PartPage, UploadCount, UploadHandle};
 
@@ -289,7 +289,7 @@ impl CommandApplier<'_> {
         entries: &[PartEntry],
     ) -> Result<(), MetaError> {
         let mut index = Vec::new();
-        for (page_position, page) in manifest::split_into_pages(entries) {
+        for (page_position, page) in paging::split_into_pages(entries) {
             index.extend(page.first().map(|entry| (entry.number, page_position)));
             self.overlay.put(self.keys.manifest_page(id, page_position), &PartPage(page.to_vec()))?;
         }

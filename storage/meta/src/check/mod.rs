@@ -12,8 +12,8 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
-use crate::manifest::{ManifestEntry, split_into_pages};
 use crate::overlay::StateReader;
+use crate::paging::{ManifestEntry, split_into_pages};
 use crate::schema::{
     KEY_PREFIX_LEN, MetaCf, MetaTable, PolicyHolderId, parse_current_key, parse_noncurrent_key, parse_page_position,
     parse_setting_kind, parse_time_and_id, parse_upload_key, parse_user_id,

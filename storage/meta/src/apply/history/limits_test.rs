@@ -76,7 +76,7 @@ fn appends_that_branch_from_a_restored_object_count_once_each() {
     raise_level(&mut rig);
     set_byte_quota(&mut rig, 1_000_000);
     rig.put_chunked_object("log", &[100]);
-    let parts = crate::manifest::ENTRIES_PER_PAGE as u64 + 2;
+    let parts = crate::paging::ENTRIES_PER_PAGE as u64 + 2;
     (0..parts).for_each(|_| append(&mut rig, "log", 1));
     let trunk = take_snapshot(&mut rig, "trunk");
     append(&mut rig, "log", 1_000);
