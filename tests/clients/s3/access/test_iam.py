@@ -334,7 +334,7 @@ def test_who_administers_a_path_reaches_nothing_outside_it(service, iam, someone
     ):
         with error("AccessDenied", 403):
             refused()
-    with error("NoSuchEntity", 404):
+    with error("AccessDenied", 403):
         theirs.create_access_key(UserName=path[1:] + name)
     with error("EntityAlreadyExists", 409):
         iam.create_user(UserName=boss.upper())

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from conftest import Keys, Service
+from harness.minio_drives import unpack_fixture
 from harness.own_client import DENIED, Client, Proxy
 from harness.server_process import servers
 
@@ -140,6 +141,7 @@ backup ./repository --key-file key
 restore ./repository --key-file key --bucket s3://{n} --key a --overwrite
 """.strip().splitlines()
 IMPORTS = ["import", "import s3", "import minio"]
+AUDITS = ["import verify", "import repair"]
 
 
 @contextlib.contextmanager
@@ -217,7 +219,7 @@ def name():
 def test_every_command_of_the_reference_is_listed():
     usages = re.findall(r"^### cairn (.*)\n(?:.*\n)*?Usage: (.*)", REFERENCE.read_text(), re.MULTILINE)
     commands = {command for command, usage in usages if not usage.endswith("<COMMAND>")}
-    lines = [*OBJECT_COMMANDS, *ADMIN_COMMANDS, *IMPORTS, "health", *WITHOUT_CLUSTER]
+    lines = [*OBJECT_COMMANDS, *ADMIN_COMMANDS, *IMPORTS, *AUDITS, "health", *WITHOUT_CLUSTER]
     listed = {max((each for each in commands if f"{line} ".startswith(f"{each} ")), key=len) for line in lines}
     assert listed == commands
 
@@ -281,6 +283,12 @@ def test_an_import_reads_one_alias_and_writes_to_another(cairn, east, west, name
     assert cairn(f"{command} east s3://{name} --alias west {may_fail}").reached == {"east", "west"}
     assert {request.method for request in east.proxy.seen} <= {"GET", "HEAD"}
     assert may_fail or west.s3.get_object(Bucket=name, Key="a")["Body"].read() == b"a"
+
+
+@pytest.mark.parametrize("command", AUDITS)
+def test_an_audit_of_directories_uses_its_alias(cairn, tmp_path, command):
+    unpack_fixture(tmp_path, "minio-copies")
+    assert cairn(f"{command} {tmp_path}/drive{{1...4}} --alias west ?").reached == {"west"}
 
 
 def test_an_unknown_alias_or_a_second_cluster_is_refused_before_any_request(cairn, east):
