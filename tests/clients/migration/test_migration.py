@@ -277,15 +277,15 @@ def test_minio_forms_are_imported_and_lost_rights_are_reported(minio, mc, new, t
 
 
 def test_nobody_comes_without_a_policy_that_denies(minio, mc, policy, new):
-    # Cairn has no such names.
-    policy("not~a", "Deny", "a")
+    # Cairn cannot evaluate this key.
+    policy("not-a", "Deny", "a", Condition={"StringEquals": {"aws:groups": "barred"}})
     mc("admin user add old bob bob-secret")
     mc("admin policy attach old readwrite --user bob")
     mc("admin group add old barred bob")
-    mc("admin policy attach old not~a --group barred")
+    mc("admin policy attach old not-a --group barred")
     mc("admin user svcacct add old bob --access-key bobs --secret-key bobs-secret")
     problems = take_over(minio, new, ok=False)["problems"]
-    assert [line.split(":")[0] for line in problems] == ["policy not~a", "group barred", "user bob", "service account bobs"]
+    assert [line.split(":")[0] for line in problems] == ["policy not-a", "group barred", "user bob", "service account bobs"]
     assert rights(new, "bob") == rights(new, "bobs") == ""
 
 
