@@ -43,7 +43,7 @@ MASK = re.compile("|".join(f"(?:{pattern})" for pattern in IDS_AND_TIMES))
 MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|scrub|site|config)[\w/]*)")
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
-EXPECTED = []
+EXPECTED = [("contradicts their multipart ETag", "admin/v1/fsck/etags", {405}, {400})]
 
 
 def is_expected(request, old, new):
