@@ -101,6 +101,16 @@ def test_swapped_shards_and_swapped_parts_fail_the_import(drives, target):
 
 
 @pytest.mark.full
+def test_the_text_of_each_command_states_its_result(drives, target):
+    assert "Unverified" not in target.command("import", "minio", *drives, "--no-compat")
+    assert "Repaired         0 versions" in target.command("import", "repair", *drives)
+    assert "MinIO's files can be deleted" in target.command("import", "verify", *drives, "--workers", "1")
+    target.service.client().delete_object(Bucket="files", Key="touched-0")
+    refusal = target.command("import", "verify", *drives, ok=False)
+    assert "Only in MinIO    1 version" in refusal and "can be deleted" not in refusal
+
+
+@pytest.mark.full
 def test_two_swapped_shards_of_one_part_among_several_fail_the_import(drives, target):
     swap_shards(drives, "files/two-parts")
     assert named(run_import(target, *drives, "files", ok=False)) == ["files/two-parts"]
