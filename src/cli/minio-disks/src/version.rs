@@ -39,7 +39,7 @@ pub struct StoredObject {
     pub(crate) verified: OnceLock<VerifiedContent>,
 }
 
-/// What confirms the content of a version.
+/// The kind of evidence that confirms the content of a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Evidence {
     /// The MD5 of the content, or of the MD5s of its parts.

@@ -36,7 +36,7 @@ pub struct DiskSource {
     versions: Mutex<VersionCache>,
     /// The settings of the bucket that was used last.
     settings: Mutex<Option<(String, Arc<BucketSettings>)>>,
-    /// What the finished listings have found beside the versions, by bucket.
+    /// The files that belong to no version, for each bucket whose listing has finished.
     unserved_files: Mutex<BTreeMap<String, UnservedFiles>>,
     /// The directories, and their activity stamp from before they were opened. A kept volume has its own check.
     activity: Option<(Vec<PathBuf>, u64)>,
