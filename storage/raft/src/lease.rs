@@ -14,22 +14,21 @@
 //! 1. After an append, a follower rejects votes for `election_max_ms`, and waits even longer before it campaigns.
 //!    `LocalReplicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
 //!    triggers an election only in case 7, and with a pre-vote, which honors that guarantee.
-//! 2. openraft forgets that guarantee on restart. So a restarted voter waits a full lease before it saves a vote for
-//!    another candidate ([`ReadLeases::relinquish_and_wait_to_vote`]); no vote counts until it is saved. It campaigns after
-//!    `election_min_ms` at the earliest.
+//! 2. A follower that restarts renews that guarantee. A leader that restarts has lost its leader lease, but waits for
+//!    its key leases before it saves a vote for another candidate; no vote counts until it is saved.
 //! 3. The leader is part of its own majority, and openraft lets it adopt any higher vote that it sees in a reply. So it
 //!    *surrenders* before it saves a vote: it ends its lease, invalidates the round in progress, and waits for key
 //!    leases to expire.
 //! 4. A leadership transfer releases followers from their guarantee. The leader surrenders before it sends that message
-//!    (`network`), and openraft starts no further round for it. A late candidate from an earlier transfer loses because
-//!    its log is behind: there is no lease until an entry of the leader's own term is committed.
+//!    (`network`), and openraft starts no further round for it. A late candidate from an earlier transfer releases no
+//!    follower of a later leader (`message`).
 //! 5. A sole voter elects itself immediately. So the leader surrenders before a membership enters its log, and takes no
 //!    lease under a membership that is joint or excludes it (`read`). After a sole voter restarts, only its own key
 //!    leases can remain; writes and membership changes wait for those.
 //! 6. `cairn recover` waits a full lease before it creates a sole voter.
 //! 7. If all members of a group have restarted in one process, the replica that held the leader lease is among them and
-//!    has forgotten it. They skip the wait of case 2 (`restart`). Only key leases can remain, and every member waits
-//!    for those as in case 5.
+//!    has forgotten it. The followers are released from their guarantee (`restart`). Only key leases can remain, and
+//!    every member waits for those as in case 5.
 //!
 //! **A key lease** lets a gateway reuse a response about one object key. It never outlasts the leader lease, so no
 //! other leader commits while it is valid. This leader does not invalidate the response either. A command is registered
@@ -83,8 +82,6 @@ struct ScopeState {
 /// until then.
 #[derive(Default)]
 struct LeaseLedger {
-    /// When the replica restarted, unless no leader lease from before then can remain.
-    restarted_at: Option<Instant>,
     /// A time by which the replica's previous run had stopped, and so had granted its last object key lease.
     stopped_by: Option<Instant>,
     /// When the last ReadIndex round that a majority confirmed began.
@@ -126,8 +123,8 @@ impl LeaseLedger {
         self.leased_until
     }
 
-    fn relinquish_for_vote(&mut self, elects_another: bool) -> Option<Instant> {
-        self.relinquish().max(self.restarted_at.filter(|_| elects_another).map(|at| at + LEADER_LEASE))
+    fn relinquish_for_vote(&mut self, elects_successor: bool) -> Option<Instant> {
+        self.relinquish().max(self.inherited_leases_expiry().filter(|_| elects_successor))
     }
 
     /// Returns the time by which object key leases granted before the restart have expired.
@@ -206,23 +203,18 @@ async fn sleep_if_future(until: Option<Instant>) -> bool {
 }
 
 impl ReadLeases {
-    /// Records that the replica has just restarted, and has not run since `stopped_by`. Votes and writes then wait
-    /// until any lease that it supported or granted before the restart has expired.
+    /// Records that the replica has just restarted, and has not run since `stopped_by`. Writes then wait until any
+    /// lease that it granted before the restart has expired.
     pub(crate) fn record_restart(&self, stopped_by: Instant) {
-        let mut ledger = self.ledger.lock();
-        (ledger.restarted_at, ledger.stopped_by) = (Some(Instant::now()), Some(stopped_by));
+        self.ledger.lock().stopped_by = Some(stopped_by);
     }
 
-    /// Records that these replicas are all the members of a group, and that all have restarted. Their votes no longer
-    /// wait for an earlier leader lease. Their writes wait for the key leases of whichever member stopped last.
+    /// Records that these replicas are all the members of a group, and that all have restarted. Their writes wait for
+    /// the key leases of whichever member stopped last.
     pub(crate) fn record_group_restart(members: &[&Self]) {
         let stopped_by = members.iter().filter_map(|member| member.ledger.lock().stopped_by).max();
         for member in members {
             member.ledger.lock().stopped_by = stopped_by;
-        }
-        // Only now may any of them be elected early.
-        for member in members {
-            member.ledger.lock().restarted_at = None;
         }
     }
 
@@ -255,9 +247,10 @@ impl ReadLeases {
         sleep_if_future(until).await;
     }
 
-    /// Ends the leader lease, then waits until saving a new vote cannot violate any lease.
-    pub(crate) async fn relinquish_and_wait_to_vote(&self, elects_another: bool) {
-        let until = self.ledger.lock().relinquish_for_vote(elects_another);
+    /// Ends the leader lease, then waits until saving a new vote cannot violate any lease. `elects_successor` means
+    /// that the replica's vote passes from itself to another candidate.
+    pub(crate) async fn relinquish_and_wait_to_vote(&self, elects_successor: bool) {
+        let until = self.ledger.lock().relinquish_for_vote(elects_successor);
         sleep_if_future(until).await;
     }
 

@@ -71,10 +71,12 @@ fn simulate_term(seed: u64, drift: u32) -> Result<[u32; 2], &'static str> {
         if ms == end {
             match random.random_range(0..3) {
                 0 => sent.push(LeaseEvent::Abdication(ledger.relinquish_for_vote(true))),
+                // The leader restarts, and votes for another.
                 1 => {
-                    promised = LeaseLedger { restarted_at: Some(follower.monotonic), ..LeaseLedger::default() }
-                        .relinquish_for_vote(true)
-                        .unwrap()
+                    let surrenders = ledger.surrenders + 1;
+                    ledger = LeaseLedger { stopped_by: Some(leader.monotonic), surrenders, ..LeaseLedger::default() };
+                    events.retain(|(_, event)| !matches!(event, LeaseEvent::Apply(..)));
+                    sent.push(LeaseEvent::Abdication(ledger.relinquish_for_vote(true)));
                 }
                 _ => {}
             }
@@ -186,28 +188,23 @@ fn leased_scopes_are_bounded_and_forgotten() {
 #[test]
 fn a_sole_voter_is_elected_at_once_after_a_restart_but_its_writes_wait() {
     let now = Instant::now();
-    let mut ledger = LeaseLedger { restarted_at: Some(now), stopped_by: Some(now), ..LeaseLedger::default() };
+    let mut ledger = LeaseLedger { stopped_by: Some(now), ..LeaseLedger::default() };
     assert_eq!((ledger.relinquish_for_vote(false), ledger.begin_write(&[])), (None, None));
     assert_eq!(ledger.begin_write(&[1]), Some(now + 2 * KEY_LEASE_DURATION));
 }
 
 #[test]
-fn after_a_group_restart_votes_do_not_wait_but_writes_wait_for_the_last_member_to_stop() {
+fn after_a_group_restart_writes_wait_for_the_last_member_to_stop() {
     let first = Instant::now();
     let last = Instant::now() + 50 * MS;
     let members = [first, last, first].map(|stopped_by| {
         let leases = ReadLeases::default();
         leases.record_restart(stopped_by);
-        assert!(leases.ledger.lock().relinquish_for_vote(true).is_some());
         leases
     });
     ReadLeases::record_group_restart(&members.each_ref());
     for member in &members {
-        let mut ledger = member.ledger.lock();
-        assert_eq!(
-            (ledger.relinquish_for_vote(true), ledger.begin_write(&[1])),
-            (None, Some(last + 2 * KEY_LEASE_DURATION))
-        );
+        assert_eq!(member.ledger.lock().begin_write(&[1]), Some(last + 2 * KEY_LEASE_DURATION));
     }
 }
 

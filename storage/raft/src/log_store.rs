@@ -248,8 +248,8 @@ impl RaftLogStore {
 
     /// Reads the entries in `start..end`, up to `limit` bytes but at least one. Stops early at the end of the log.
     ///
-    /// Entries that have left the cache are fsynced. They may be truncated or purged during the read, because openraft
-    /// does not wait for a deposed leader's replication to finish. The read then restarts.
+    /// Entries that have left the cache are fsynced. They may be truncated during the read, because openraft does not
+    /// wait for a deposed leader's replication to finish. The read then restarts.
     async fn read_entries(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut read_bytes = 0;
@@ -427,9 +427,9 @@ impl RaftLogStorage<RaftTypes> for RaftLogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.leases()
-            .relinquish_and_wait_to_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica)
-            .await;
+        let is_own = |vote: Vote| vote.leader_id.node_id == self.shared.replica;
+        let elects_successor = self.vote().is_some_and(is_own) && !is_own(*vote) && !vote.committed;
+        self.leases().relinquish_and_wait_to_vote(elects_successor).await;
         let mut changes =
             vec![RaftDbChange::PutState { key: self.state_key(keys::VOTE), value: codec::encode_vote(vote)? }];
         let write = {

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use cairn_storage_api::meta::{CommandBatch, CommandOutcome, Rejection};
 use cairn_storage_base::types::{DiskId, ReplicaId};
 use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder};
-use openraft::{OptionalSend, RaftTypeConfig, SnapshotPolicy};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use openraft::{ChangeMembers, OptionalSend, RaftTypeConfig, SnapshotPolicy};
 
 use crate::settings::RaftSettings;
 
@@ -20,12 +19,13 @@ pub type AppliedResults = Vec<Result<CommandOutcome, Rejection>>;
 pub(crate) type LeaderId = openraft::vote::leader_id_adv::LeaderId<u64, ReplicaId>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = openraft::EntryPayload<ProposedBatch, ReplicaId, DiskId>;
+pub(crate) type Payload = openraft::EntryPayload<ProposedBatch, Membership>;
 pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<ReplicaId, DiskId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, ReplicaId, DiskId>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, ReplicaId, DiskId>;
-pub(crate) type Snapshot<D> = openraft::Snapshot<LeaderId, ReplicaId, DiskId, D>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(crate) type Snapshot<D> = openraft::Snapshot<LeaderId, Membership, D>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<RaftTypes>;
 
 /// openraft's type parameters for all groups. A member's "node" is the disk that stores it; network addresses never
 /// come from the Raft membership.
@@ -40,6 +40,8 @@ impl RaftTypeConfig for RaftTypes {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<ReplicaId, DiskId>;
     type Payload = Payload;
     type Entry = Entry;
     #[allow(
@@ -104,23 +106,11 @@ impl fmt::Display for ProposedBatch {
     }
 }
 
-impl Serialize for ProposedBatch {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.encoded.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for ProposedBatch {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::decode(Bytes::deserialize(deserializer)?).map_err(serde::de::Error::custom)
-    }
-}
-
 /// openraft's configuration of a replica.
 ///
 /// openraft starts an election when the leader has been silent for its lease (the upper election bound) plus a random
-/// time between the bounds. With bounds of 600 and 900 ms, that is 1.5 to 1.8 seconds. The lower bound is also how long
-/// a candidate waits for a vote, which takes an fsync, so slower disks need a longer `--election-timeout`.
+/// time between the bounds. With bounds of 600 and 900 ms, that is 1.5 to 1.8 seconds. A candidate waits about the lower
+/// bound for a vote, which takes an fsync, so slower disks need a longer `--election-timeout`.
 pub(crate) fn openraft_config(settings: &RaftSettings) -> Result<openraft::Config, openraft::ConfigError> {
     openraft::Config {
         cluster_name: "cairn".to_owned(),
@@ -134,14 +124,17 @@ pub(crate) fn openraft_config(settings: &RaftSettings) -> Result<openraft::Confi
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(4096),
-        notification_channel_size: Some(4096),
+        // This crate's tests fill the channel, as a disk that hangs for minutes would.
+        notification_channel_size: Some(if cfg!(test) { 2 } else { 4096 }),
         state_machine_channel_size: Some(256),
         // Replicate an entry to the followers while the leader's own disk is still writing it.
         broadcast_submitted_on_append: Some(true),
+        // `group::heartbeat` sends the heartbeats of all groups from one timer.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        backoff: "20ms 40ms 80ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...500ms".to_owned()),
         ..Default::default()
     }
     .validate()

@@ -1,5 +1,6 @@
-//! Schedules leader heartbeats and follower election ticks. openraft's own ticks wake each replica five times per
-//! heartbeat, which would dominate an idle process's CPU use, so they are enabled only when an election may be due.
+//! Sends the heartbeats of all groups from one timer, and pauses the election timers of followers that hear from their
+//! leaders. A timer for each replica would dominate an idle process's CPU use. The pause counts this timer's intervals,
+//! so a process that was itself suspended starts no election.
 //!
 //! **Quiescence.** A group whose members all run in this process needs no messages to detect failures. Once all members
 //! have applied the leader's whole log and the group has been idle for a while, the leader stops sending heartbeats,
@@ -24,13 +25,12 @@ use crate::replica_tasks::ReplicaTasks;
 use crate::settings::RaftSettings;
 use crate::state_machine::Raft;
 
-/// The number of heartbeat intervals for which a follower's election ticks stay off after it hears from its leader.
-/// They resume at the next interval, before an election is due.
-const TICKLESS_INTERVALS: u8 = 2;
-/// The number of heartbeat intervals for which election ticks stay off in a follower of a quiescent group, in place of
-/// [`TICKLESS_INTERVALS`]. Its election is overdue as soon as ticks resume, so this value approximates one election
-/// timeout.
-const TICKLESS_INTERVALS_QUIESCENT: u8 = 7;
+/// The number of heartbeat intervals for which a follower's election timer stays off after it hears from its leader.
+/// It resumes at the next interval, before an election is due.
+const ELECTION_PAUSE_INTERVALS: u8 = 2;
+/// The same for a follower of a quiescent group. Its election is overdue as soon as the timer resumes, so this value
+/// approximates one election timeout.
+const QUIESCENT_ELECTION_PAUSE_INTERVALS: u8 = 7;
 /// The number of idle intervals after which a Raft group becomes quiescent and stops its heartbeats. It exceeds the
 /// election timeout, because a leader that hangs on a request changes no log and must still be detected.
 const IDLE_INTERVALS_TO_QUIESCE: u8 = 25;
@@ -43,8 +43,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct HeartbeatState {
     /// Triggers heartbeats in a separate task, so that a hung replica does not delay the others.
     trigger: mpsc::Sender<()>,
-    /// The number of heartbeat intervals for which this follower's election ticks still stay off.
-    tickless_intervals: AtomicU8,
+    /// The number of heartbeat intervals for which this follower's election timer still stays off.
+    election_pause: AtomicU8,
     /// Consecutive intervals, up to [`IDLE_INTERVALS_TO_QUIESCE`], in which this replica led an idle group.
     idle_intervals: AtomicU8,
 }
@@ -54,12 +54,12 @@ impl HeartbeatState {
         let (trigger, mut due) = mpsc::channel(1);
         let send = async move { while due.recv().await.is_some() && raft.trigger().heartbeat().await.is_ok() {} };
         owner.spawn(tasks::RAFT_HEARTBEATS, Box::pin(send));
-        Self { trigger, tickless_intervals: 0.into(), idle_intervals: 0.into() }
+        Self { trigger, election_pause: 0.into(), idle_intervals: 0.into() }
     }
 
     /// Records that the replica accepted an append from its leader.
     pub(crate) fn record_leader_contact(&self) {
-        self.tickless_intervals.store(TICKLESS_INTERVALS, Relaxed);
+        self.election_pause.store(ELECTION_PAUSE_INTERVALS, Relaxed);
     }
 
     /// Resets this leader's idle count after a request. Returns whether the group was quiescent (sending no
@@ -133,21 +133,25 @@ pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
     }
 }
 
-/// Does one heartbeat interval's work for a replica: sends a leader's heartbeat, and turns election ticks on or off.
+/// Does one heartbeat interval's work for a replica: sends a leader's heartbeat, and turns its election timer on or off.
 /// Returns the number of members if the replica leads a quiescent group, otherwise 0.
 fn tick_replica(replica: &Replica, registry: &ReplicaRegistry) -> usize {
     // Unlike `Replica::term_if_leader`, also true of a leader that is still committing its own removal.
     let (is_leader, leader) =
         replica.with_metrics(|metrics| (metrics.state == ServerState::Leader, metrics.current_leader));
     let heartbeat = &replica.heartbeat;
-    let is_tickless = heartbeat.tickless_intervals.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok();
-    let is_following = is_tickless && leader.is_some_and(|leader| leader != replica.id);
-    replica.raft.runtime_config().tick(!is_leader && !is_following);
+    let is_paused = heartbeat.election_pause.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok();
+    let is_following = is_paused && leader.is_some_and(|leader| leader != replica.id);
+    let switches = replica.raft.runtime_config();
+    // Setting a switch wakes the replica, even if nothing changes.
+    if switches.is_elect_enabled() == is_following {
+        switches.elect(!is_following);
+    }
     match is_leader.then(|| idle_local_members(replica, &registry.group_replicas(replica.group))).flatten() {
         Some(members) if heartbeat.count_idle_and_check_quiescent() => {
             members
                 .iter()
-                .for_each(|member| member.heartbeat.tickless_intervals.store(TICKLESS_INTERVALS_QUIESCENT, Relaxed));
+                .for_each(|member| member.heartbeat.election_pause.store(QUIESCENT_ELECTION_PAUSE_INTERVALS, Relaxed));
             return members.len();
         }
         Some(_) => {}

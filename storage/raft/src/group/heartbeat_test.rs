@@ -129,10 +129,6 @@ async fn a_group_with_a_member_elsewhere_keeps_its_heartbeats() {
     processes[0].replicas.initialize_group(GROUP, members(&[1, 2, 3])).await.unwrap();
     processes[0].submit_operation(0).await;
     let replicas: Vec<_> = processes.iter().flat_map(|process| process.replicas.registry.all_replicas()).collect();
-    for replica in &replicas {
-        // Otherwise the ticks that run briefly after each election could be mistaken for these heartbeats.
-        replica.raft.runtime_config().heartbeat(false);
-    }
     sleep(Duration::from_millis(test_settings().heartbeat_ms * 2 * u64::from(IDLE_INTERVALS_TO_QUIESCE))).await;
     let ack_times = Mutex::new(BTreeSet::new());
     let is_confirmed_often = |_: &RaftTestProcess| {

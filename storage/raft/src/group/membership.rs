@@ -1,4 +1,8 @@
 //! Membership changes on a group's leader: adding a learner, and replacing the voters through a joint membership.
+//!
+//! openraft would add or remove a single voter in one step, which the remaining voters can commit without a majority of
+//! the old ones. `cairn recover` could then find half of the old voters, and wrongly conclude that their logs have every
+//! committed entry. So this module builds the memberships itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -6,14 +10,14 @@ use std::time::Duration;
 
 use cairn_storage_api::cluster::report::CommittedVoters;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
-use openraft::ChangeMembers;
-use openraft::errors::RaftError;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::Precondition;
 
 use super::message::RaftMessageBody;
 use super::replica::Replica;
 use super::replicas::{LocalReplicas, MembershipChangeError};
 use super::service::local_leader;
-use crate::consensus;
+use crate::consensus::{Membership, Payload, RaftTypes};
 use crate::proposer::GroupRequestError;
 
 /// How often to check whether a learner has caught up.
@@ -123,9 +127,8 @@ async fn add_learner_and_await_catch_up(
         return Err(GroupRequestError::Unavailable);
     }
     let caught_up = async {
-        map_membership_result(replica.raft.add_learner(learner, disk, true).await)?;
-        // openraft accepts a learner that lags slightly, even one that has never responded. Once it votes, a group
-        // of one would block on it, so wait until it has the whole current log.
+        replica.raft.add_learner(learner, disk, true).await.map_err(to_request_error)?;
+        // openraft accepts a learner that lags slightly, and also returns if the learner or the leadership is gone.
         let target = replica.with_metrics(|metrics| metrics.last_log_index);
         while replica.term_if_leader().is_some() {
             let matched = replica.with_metrics(|metrics| {
@@ -153,39 +156,49 @@ async fn set_voters(
     voters: BTreeMap<ReplicaId, DiskId>,
     timeout: Duration,
 ) -> Result<(), GroupRequestError> {
-    let ids: BTreeSet<ReplicaId> = voters.keys().copied().collect();
-    let change =
-        ChangeMembers::Batch(vec![ChangeMembers::AddNodes(voters), ChangeMembers::ReplaceAllVoters(ids.clone())]);
-    let changed = tokio::time::timeout(timeout, replica.raft.change_membership(change, false)).await;
-    map_membership_result(changed.map_err(|_| GroupRequestError::Unavailable)?)?;
-    // Remove learners that are no longer needed.
-    let membership = replica.membership();
-    let unneeded: BTreeSet<ReplicaId> =
-        membership.nodes().map(|(replica, _)| *replica).filter(|replica| !ids.contains(replica)).collect();
-    if unneeded.is_empty() || replica.term_if_leader().is_none() {
-        return Ok(());
-    }
-    let change = ChangeMembers::RemoveNodes(unneeded);
-    let changed = tokio::time::timeout(timeout, replica.raft.change_membership(change, false)).await;
-    map_membership_result(changed.map_err(|_| GroupRequestError::Unavailable)?)
+    let change = async {
+        let newest = replica.membership();
+        let mut last_membership_log_id = *newest.log_id();
+        let mut membership = newest.membership().clone();
+        loop {
+            membership = next_membership(&membership, &voters)?;
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
+            let committed = replica.raft.append_membership(membership.clone(), Payload::Blank, [unchanged]).await;
+            last_membership_log_id = Some(committed.map_err(to_request_error)?.log_id);
+            if membership.get_joint_config().len() == 1 {
+                return Ok(());
+            }
+        }
+    };
+    tokio::time::timeout(timeout, change).await.unwrap_or(Err(GroupRequestError::Unavailable))
 }
 
-type MembershipResult = Result<
-    openraft::raft::ClientWriteResponse<consensus::RaftTypes>,
-    RaftError<consensus::RaftTypes, openraft::errors::ClientWriteError<consensus::RaftTypes>>,
->;
+/// Returns the next step from `current` to a group of exactly these `voters`: first a joint membership, then the goal.
+fn next_membership(
+    current: &Membership,
+    voters: &BTreeMap<ReplicaId, DiskId>,
+) -> Result<Membership, GroupRequestError> {
+    let goal: BTreeSet<ReplicaId> = voters.keys().copied().collect();
+    let mut members = voters.clone();
+    members.extend(current.nodes().map(|(replica, disk)| (*replica, *disk)));
+    let voter_sets = if current.get_joint_config().contains(&goal) {
+        members.retain(|replica, _| goal.contains(replica));
+        vec![goal]
+    } else {
+        current.get_joint_config().last().cloned().into_iter().chain([goal]).collect()
+    };
+    Membership::new(voter_sets, members).map_err(|error| GroupRequestError::Refused(error.to_string()))
+}
 
-fn map_membership_result(result: MembershipResult) -> Result<(), GroupRequestError> {
-    use openraft::errors::{ChangeMembershipError, ClientWriteError};
-    match result {
-        Ok(_) => Ok(()),
-        Err(RaftError::APIError(
-            ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
-        )) => Err(forward.into()),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)))) => {
-            Err(GroupRequestError::Busy)
-        }
-        Err(RaftError::APIError(error)) => Err(GroupRequestError::Refused(error.to_string())),
-        Err(RaftError::Fatal(_)) => Err(GroupRequestError::Unavailable),
+fn to_request_error(error: RaftError<RaftTypes, ClientWriteError<RaftTypes>>) -> GroupRequestError {
+    let RaftError::APIError(error) = error else { return GroupRequestError::Unavailable };
+    match error {
+        ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward) => forward.into(),
+        // Another change is in progress, or a new leader has not yet committed an entry.
+        ClientWriteError::PreconditionFailed(_)
+        | ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        ) => GroupRequestError::Busy,
+        error => GroupRequestError::Refused(error.to_string()),
     }
 }

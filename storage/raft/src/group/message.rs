@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::{CommandOutcome, Query, QueryResponse, Rejection};
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::repair::{MetadataRepairReply, MetadataRepairRequest};
 use crate::consensus::codec::{self, FormatError, LogIdV1, StoredMembershipV1, VoteV1};
-use crate::consensus::{LogId, RaftTypes, SnapshotMeta, Vote};
+use crate::consensus::{AppendResult, LogId, RaftTypes, SnapshotMeta, Vote};
 use crate::transfer::{SnapshotTotals, SpoolProgress};
 
 const MESSAGE_VERSION: u8 = 2;
@@ -141,6 +141,7 @@ pub(crate) struct AppendV1 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendReplyV1 {
     Success,
+    /// Never sent.
     PartialSuccess(Option<LogIdV1>),
     Conflict,
     HigherVote(VoteV1),
@@ -150,6 +151,7 @@ pub(crate) enum AppendReplyV1 {
 pub(crate) struct VoteRequestV1 {
     vote: VoteV1,
     last: Option<LogIdV1>,
+    /// Whether the candidate campaigns because the leader of its last entry transfers the leadership to it.
     leadership_transfer: bool,
 }
 
@@ -201,24 +203,28 @@ impl AppendV1 {
     }
 }
 
-impl From<AppendEntriesResponse<RaftTypes>> for AppendReplyV1 {
-    fn from(response: AppendEntriesResponse<RaftTypes>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(to_wire_log_id(last.as_ref())),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote((&vote).into()),
+impl From<AppendResult> for AppendReplyV1 {
+    fn from(result: AppendResult) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote((&vote).into()),
         }
     }
 }
 
-impl From<AppendReplyV1> for AppendEntriesResponse<RaftTypes> {
-    fn from(reply: AppendReplyV1) -> Self {
-        match reply {
-            AppendReplyV1::Success => Self::Success,
-            AppendReplyV1::PartialSuccess(last) => Self::PartialSuccess(last.map(LogId::from)),
-            AppendReplyV1::Conflict => Self::Conflict,
-            AppendReplyV1::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl AppendReplyV1 {
+    /// Returns the result of an append of the entries after `previous`, up to `last`.
+    pub(crate) fn into_result(self, previous: Option<LogId>, last: Option<LogId>) -> Result<AppendResult, FormatError> {
+        let malformed = |why| FormatError::new("the reply to an append", why);
+        match self {
+            Self::Success => Ok(Ok(last)),
+            Self::PartialSuccess(_) => Err(malformed("a follower accepts all entries or none")),
+            Self::Conflict => {
+                let log_id = previous.ok_or_else(|| malformed("it reports a conflict before the first entry"))?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            Self::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
         }
     }
 }
@@ -228,16 +234,19 @@ impl From<&VoteRequest<RaftTypes>> for VoteRequestV1 {
         Self {
             vote: (&request.vote).into(),
             last: to_wire_log_id(request.last_log_id.as_ref()),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
 impl From<VoteRequestV1> for VoteRequest<RaftTypes> {
     fn from(request: VoteRequestV1) -> Self {
-        let mut vote = Self::new(request.vote.into(), request.last.map(LogId::from));
-        vote.leadership_transfer = request.leadership_transfer;
-        vote
+        let last_log_id = request.last.map(LogId::from);
+        // A successor campaigns only once it has its leader's whole log, which ends in an entry of that leader. A voter
+        // that has moved on to another leader then keeps its promise to that one.
+        let last_leader = last_log_id.map(|id| Vote { leader_id: *id.committed_leader_id(), committed: true });
+        let leadership_transfer_from = last_leader.filter(|_| request.leadership_transfer);
+        Self { vote: request.vote.into(), last_log_id, leadership_transfer_from }
     }
 }
 
@@ -315,6 +324,36 @@ impl RaftReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vote_request_keeps_its_encoding_and_names_the_leader_that_transfers() {
+        let leader = Vote::new_committed(3, ReplicaId(4));
+        for leadership_transfer_from in [None, Some(leader)] {
+            let last_log_id = Some(LogId::new(leader.leader_id, 5));
+            let request = VoteRequest { vote: Vote::new(4, ReplicaId(6)), last_log_id, leadership_transfer_from };
+            let bytes = encode(&RaftMessageBody::Vote((&request).into())).unwrap();
+            assert_eq!(bytes[1..], [1, 4, 6, 0, 1, 3, 4, 5, u8::from(leadership_transfer_from.is_some())]);
+            let Ok(RaftMessageBody::Vote(decoded)) = decode(&bytes) else { panic!("another message") };
+            assert_eq!(VoteRequest::from(decoded), request);
+        }
+    }
+
+    #[test]
+    fn the_replies_to_an_append_keep_their_encoding() {
+        let vote = Vote::new_committed(3, ReplicaId(4));
+        let [previous, last] = [5, 6].map(|index| LogId::new(vote.leader_id, index));
+        let results: [(AppendResult, &[u8]); 3] = [
+            (Ok(Some(last)), &[0, 0]),
+            (Err(AppendError::Conflict { log_id: previous, hint: None }), &[0, 2]),
+            (Err(AppendError::HigherVote(vote)), &[0, 3, 3, 4, 1]),
+        ];
+        for (result, bytes) in results {
+            let reply = AppendReplyV1::from(result.clone());
+            assert_eq!(RaftReply::Append(reply).encode()[1..], *bytes, "{result:?}");
+            assert_eq!(reply.into_result(Some(previous), Some(last)), Ok(result));
+        }
+        assert!(AppendReplyV1::Conflict.into_result(None, Some(last)).is_err());
+    }
 
     #[test]
     fn the_messages_of_level_7_keep_their_encoding() {

@@ -2,6 +2,8 @@
 
 mod append_size;
 mod export;
+#[cfg(test)]
+mod hang_test;
 mod heartbeat;
 mod lag;
 mod load;

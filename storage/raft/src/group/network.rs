@@ -13,8 +13,7 @@ use openraft::errors::{ErrorSource, RPCError, ReplicationClosed, StreamingError,
 use openraft::impls::BoxedErrorSource;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, StorageError};
 use parking_lot::Mutex;
@@ -23,7 +22,7 @@ use tokio::time::Instant;
 use super::append_size::AppendSizer;
 use super::message::{AppendV1, RaftMessage, RaftMessageBody, RaftReply, ReplicaAddress};
 use super::pipeline::flow::{PipelinedAppendBudget, wait_for_log};
-use super::pipeline::send::{AppendRequest, AppendResult, FollowerLink, replicate};
+use super::pipeline::send::{AppendProgress, AppendRequest, FollowerLink, replicate};
 use super::replica::Replica;
 use super::replicas::ReplicaRegistry;
 use super::snapshot::send::{SnapshotPeer, SnapshotSendError, SnapshotSender, TransferStatistics};
@@ -179,7 +178,7 @@ impl ReplicaConnection {
 }
 
 impl FollowerLink for ReplicaConnection {
-    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendResult> {
+    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendProgress> {
         Box::pin(async move {
             let (transport, to) = match self.route()? {
                 ReplicaRoute::Remote(transport, to) => (transport, to),
@@ -190,6 +189,7 @@ impl FollowerLink for ReplicaConnection {
                 }
             };
             let append = AppendV1::new(&request).map_err(unreachable_error)?;
+            let (previous, last) = (request.prev_log_id, request.last_log_id());
             // The budget covers only the encoded message.
             drop(request);
             // Nothing is pipelined without samples, so an older release gets only messages that it knows.
@@ -204,7 +204,7 @@ impl FollowerLink for ReplicaConnection {
                 let now = Instant::now();
                 self.round_trips.record(self.target, now - started, now);
             }
-            Ok(reply.into())
+            Ok(reply.into_result(previous, last).map_err(unreachable_error)?)
         })
     }
 
@@ -250,7 +250,7 @@ impl SnapshotPeer for ReplicaConnection {
 impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResult {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendProgress {
         self.append(request, false, option.soft_ttl()).await
     }
 
@@ -258,7 +258,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<RaftTypes>, RaftRpcError>>, RaftRpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendProgress>, RaftRpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {
@@ -275,7 +275,9 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RaftRpcError> {
         match self.route()? {
-            ReplicaRoute::Local(replica) => Ok(replica.raft.vote(request).await.map_err(unreachable_error)?),
+            ReplicaRoute::Local(replica) => {
+                Ok(replica.until_stopped(replica.raft.vote(request)).await.map_err(unreachable_error)?)
+            }
             ReplicaRoute::Remote(transport, to) => {
                 match self
                     .send_remote(&*transport, to, RaftMessageBody::Vote((&request).into()), option.soft_ttl())
@@ -294,7 +296,9 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RaftRpcError> {
         match self.route()? {
-            ReplicaRoute::Local(replica) => Ok(replica.raft.pre_vote(request).await.map_err(unreachable_error)?),
+            ReplicaRoute::Local(replica) => {
+                Ok(replica.until_stopped(replica.raft.pre_vote(request)).await.map_err(unreachable_error)?)
+            }
             ReplicaRoute::Remote(transport, to) => {
                 match self
                     .send_remote(&*transport, to, RaftMessageBody::PreVote((&request).into()), option.soft_ttl())
@@ -316,7 +320,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         self.leases.relinquish_and_await_expiry().await;
         match self.route()? {
             ReplicaRoute::Local(replica) => {
-                Ok(replica.raft.handle_transfer_leader(request).await.map_err(unreachable_error)?)
+                let transfer = replica.raft.handle_transfer_leader(request);
+                Ok(replica.until_stopped(transfer).await.map_err(unreachable_error)?)
             }
             ReplicaRoute::Remote(transport, to) => {
                 match self

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, StoreError};
-use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::metrics::WaitError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use openraft::{RaftMetrics, ServerState};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::export::BackupExports;
 use super::heartbeat::HeartbeatState;
@@ -25,7 +23,7 @@ use super::read::ReadIndexRounds;
 use super::snapshot::receive::SnapshotReceiver;
 use super::space::{CommitWatch, DiskSpaceLevels, PeerRecoveryFloors, ShortageTracker, StateSizeCache};
 use crate::apply_gate::ApplyGate;
-use crate::consensus::{LogId, RaftTypes, StoredMembership};
+use crate::consensus::{AppendResult, LogId, RaftTypes, StoredMembership};
 use crate::disk_db::DiskDb;
 use crate::log_store::RaftLogStore;
 use crate::proposer::{GroupRequestError, Proposer};
@@ -35,7 +33,7 @@ use crate::state_machine::{Raft, StateErrorCell};
 use crate::store::StateMachineStore;
 
 /// How long to wait for a replica to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
 
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
@@ -64,22 +62,12 @@ pub(crate) struct Replica {
     pub(super) starved_check_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) peer_floors: PeerRecoveryFloors,
     pub(super) exports: Arc<BackupExports>,
-    pub(crate) stopped: AtomicBool,
+    pub(super) stopped: AtomicBool,
+    /// Notified once `stopped` is set.
+    pub(super) stop_signal: Notify,
     pub(crate) tasks: ReplicaTasks,
     pub(crate) heartbeat: HeartbeatState,
     pub(crate) space_levels: Arc<DiskSpaceLevels>,
-}
-
-/// Offers leadership to each voter in turn until the term ends. openraft sends a transfer only once and serves nothing
-/// afterwards, while its heartbeats prevent elections. A lost message or dead target would stall the group.
-async fn retry_leadership_transfer(raft: Raft, term: u64, voters: Vec<ReplicaId>) {
-    for voter in voters.into_iter().cycle() {
-        let wait_result =
-            raft.wait(Some(Duration::from_secs(1))).metrics(|metrics| metrics.current_term > term, "a new term").await;
-        if !matches!(wait_result, Err(WaitError::Timeout(..))) || raft.trigger().transfer_leader(voter).await.is_err() {
-            return;
-        }
-    }
 }
 
 impl Replica {
@@ -87,15 +75,30 @@ impl Replica {
         self.stopped.load(Ordering::Acquire)
     }
 
+    /// Waits for a call of this replica's openraft instance, unless the replica is stopped first. An instance that is
+    /// blocked on its disk may never respond. openraft never gives up on a call either, so the caller's task would keep
+    /// the database of its own, healthy disk from being reopened.
+    pub(crate) async fn until_stopped<T, E>(&self, call: impl Future<Output = Result<T, E>>) -> io::Result<T>
+    where
+        E: std::error::Error + Send + Sync + 'static,
+    {
+        let stop_signal = self.stop_signal.notified();
+        if !self.is_stopped() {
+            tokio::select! {
+                biased;
+                result = call => return result.map_err(io::Error::other),
+                () = stop_signal => {}
+            }
+        }
+        Err(io::Error::other("the replica has stopped"))
+    }
+
     /// Handles an append or a heartbeat.
-    pub(crate) async fn handle_append(
-        &self,
-        request: AppendEntriesRequest<RaftTypes>,
-    ) -> io::Result<AppendEntriesResponse<RaftTypes>> {
+    pub(crate) async fn handle_append(&self, request: AppendEntriesRequest<RaftTypes>) -> io::Result<AppendResult> {
         self.check_space_for_append(&request).inspect_err(|_| self.shortage.record_full_disk())?;
         self.admit_catch_up_bytes(&request)?;
-        let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
-        if reply.is_success() {
+        let reply = self.until_stopped(self.raft.append_entries(request)).await?;
+        if reply.is_ok() {
             self.heartbeat.record_leader_contact();
             self.shortage.resolve_if_no_recent_shortage();
         }
@@ -230,23 +233,21 @@ impl Replica {
     }
 
     /// If this replica leads, transfers leadership to the most up-to-date voter that `is_eligible` accepts, which avoids an
-    /// election timeout. Waits at most about half a second for the transfer.
+    /// election timeout. Waits at most about half a second for the transfer. If the successor does not take over,
+    /// openraft holds an election.
     pub(crate) async fn transfer_leadership_if_leader(&self, is_eligible: impl Fn(ReplicaId) -> bool) {
         let successor = self.with_metrics(|metrics| {
             let matched = metrics.replication.as_ref()?;
             let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && is_eligible(*voter));
             voters.max_by_key(|voter| matched.get(voter).copied().flatten())
         });
-        let Some((successor, term)) = successor.zip(self.term_if_leader()).filter(|_| !self.db.writer().has_failed())
+        let Some(successor) = successor.filter(|_| self.term_if_leader().is_some() && !self.db.writer().has_failed())
         else {
             return;
         };
         // End quiescence, so that the followers notice if this replica hangs instead.
         self.heartbeat.reset_idle_count();
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
-            let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
-            others.sort_by_key(|voter| *voter != successor);
-            runtime::spawn(retry_leadership_transfer(self.raft.clone(), term, others));
             let mut polls = 0;
             while self.term_if_leader().is_some() && polls < 50 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -261,14 +262,11 @@ impl Replica {
         self.apply_gate.resume(None);
         self.transfer_leadership_if_leader(is_staying).await;
         self.stopped.store(true, Ordering::Release);
+        self.stop_signal.notify_waiters();
         self.exports.close();
-        // Spawned so that the shutdown is never cancelled halfway. openraft would lose its task's result, and panic in
-        // any later caller, such as a leader that has sent it entries.
-        let raft = self.raft.clone();
-        let shutdown = runtime::spawn(async move { raft.shutdown().await });
-        match tokio::time::timeout(STOP_TIMEOUT, shutdown).await {
-            Ok(Ok(Ok(()))) => {}
-            Ok(Ok(Err(error)) | Err(error)) => {
+        match tokio::time::timeout(STOP_TIMEOUT, self.raft.try_shutdown()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
                 tracing::error!(group = %self.group, replica = %self.id, %error, "replica failed to shut down cleanly");
             }
             // The replica is blocked on its disk. It is marked as stopped, so it no longer acts as leader.

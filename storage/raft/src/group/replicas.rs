@@ -333,6 +333,7 @@ impl LocalReplicas {
             peer_floors: Default::default(),
             exports: Arc::default(),
             stopped: AtomicBool::new(false),
+            stop_signal: Default::default(),
             space_levels: self.registry.space_levels.clone(),
         });
         self.spawn_stop_on_disk_failure(db);

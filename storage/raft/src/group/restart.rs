@@ -5,11 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cairn_storage_base::types::ReplicaId;
 use futures::future::join_all;
+use openraft::raft::TransferLeaderRequest;
 
 use super::replica::Replica;
 use super::replicas::LocalReplicas;
 use crate::lease::ReadLeases;
+
+/// The target of a transfer that makes no replica campaign.
+const NO_SUCCESSOR: ReplicaId = ReplicaId(u64::MAX);
 
 impl LocalReplicas {
     /// Starts an election in each group whose members have all just restarted in this process. Call it once the
@@ -22,11 +27,18 @@ impl LocalReplicas {
 }
 
 async fn elect_if_restarted(replicas: Arc<[Arc<Replica>]>) {
+    let stored_votes: Vec<_> = replicas.iter().map(|replica| replica.log.vote()).collect();
     if !is_whole_restarted_group(&replicas).await {
         return;
     }
     let leases: Vec<&ReadLeases> = replicas.iter().map(|replica| &**replica.log.leases()).collect();
     ReadLeases::record_group_restart(&leases);
+    for (replica, vote) in replicas.iter().zip(stored_votes) {
+        // A transfer releases a follower from its promise to the previous leader, and is ignored if it has voted since.
+        if let Some(vote) = vote {
+            let _ = replica.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, NO_SUCCESSOR, None)).await;
+        }
+    }
     // The replica with the newest log and term gets every vote. Among equals, prefer the previous leader.
     let candidate = replicas.iter().max_by_key(|replica| {
         let vote = replica.log.vote().map(|vote| (vote.leader_id.term, vote.leader_id.node_id == replica.id));
@@ -50,7 +62,7 @@ async fn is_whole_restarted_group(replicas: &[Arc<Replica>]) -> bool {
         let newest = replica.raft.with_raft_state(|state| state.membership_state.effective().membership().clone());
         let Ok(membership) = newest.await else { return false };
         let has_local_voters = matches!(&membership.get_joint_config()[..], [voters] if *voters == local);
-        if !has_local_voters || membership.learner_ids().next().is_some() {
+        if !has_local_voters || membership.non_write_voter_ids().next().is_some() {
             return false;
         }
     }

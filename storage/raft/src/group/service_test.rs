@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use cairn_storage_base::lease::KEY_LEASE_DURATION;
 use cairn_storage_base::types::{BucketId, ClusterId};
 
 use super::*;
@@ -327,7 +328,7 @@ async fn a_membership_change_as_leader_is_not_forwarded_to_another_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_to_another_voter_if_the_chosen_successor_is_gone() {
+async fn a_leader_is_elected_if_the_chosen_successor_is_gone() {
     let network = TestProcesses::form(test_settings()).await;
     let (leader, _) = wait_for_key_lease(&network).await;
     let term = leader.term_if_leader();
@@ -345,18 +346,18 @@ async fn leadership_goes_to_another_voter_if_the_chosen_successor_is_gone() {
 async fn request_forced_vote(voter: &Replica) -> bool {
     let vote = crate::consensus::Vote::new(1000, ReplicaId(9));
     let mut request = openraft::raft::VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1000)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = voter.log.vote();
     voter.raft.vote(request).await.unwrap().vote_granted
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_voter_elects_nobody_for_a_full_lease() {
+async fn a_restarted_leader_elects_nobody_while_its_key_leases_may_last() {
     let mut process = RaftTestProcess::with_group(&[1], test_settings()).await;
     process.remove_disk(1).await;
     let stopped = Instant::now();
     process.start_replica(1, ReplicaOrigin::Existing).await;
     assert!(request_forced_vote(&process.replicas.registry.group_replicas(GROUP)[0]).await);
-    assert!(stopped.elapsed() >= LEADER_LEASE);
+    assert!(stopped.elapsed() >= KEY_LEASE_DURATION * MAX_CLOCK_DRIFT);
     process.replicas.shutdown().await;
     let too_fast = RaftSettings { election_min_ms: 299, ..test_settings() };
     assert!(LocalReplicas::new(process.cluster, None, too_fast, toy_store_factory()).is_err());

@@ -2,14 +2,11 @@
 //! A follower in this process has the largest window, so that no append waits for the previous one's fsync. One on a
 //! nearby node gets one append at a time, because larger batches save more CPU time there.
 //!
-//! Two results must not reach openraft:
+//! A request without entries only carries the commit index, which the next entries carry too. So no request is taken
+//! from openraft until there are new entries or nothing is in flight.
 //!
-//! - **A success, while the next request has no entries.** openraft matches results to requests by their last log id,
-//!   which those two share. It would take the leadership as confirmed at the later request's time, and reads and leases
-//!   rely on that time. Such requests only carry the commit index. To avoid delaying a success for one, no request is
-//!   taken from openraft until there are new entries or nothing is in flight.
-//! - **A conflict of a pipelined append.** openraft would conclude that the follower lost acknowledged entries. The
-//!   stream ends instead, and openraft opens another after the last success.
+//! A conflict of a pipelined append must not reach openraft, which would conclude that the follower lost acknowledged
+//! entries. The stream ends instead, and openraft opens another after the last success.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,14 +14,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{FutureExt, StreamExt};
-use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::flow::PipelinedAppendBudget;
-use crate::consensus::{Entry, LogId, Payload, RaftTypes};
+use crate::consensus::{AppendResult, Entry, LogId, Payload, RaftTypes};
 use crate::group::append_size::AppendSizer;
 use crate::round_trips::MIN_PIPELINED_ROUND_TRIP;
 
@@ -36,12 +33,12 @@ const MAX_APPENDS_IN_FLIGHT: usize = 32;
 const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type AppendRequest = AppendEntriesRequest<RaftTypes>;
-pub(crate) type AppendResult = Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>>;
-type AppendProgress = Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>;
+/// The follower's result, if it has responded.
+pub(crate) type AppendProgress = Result<AppendResult, RPCError<RaftTypes>>;
 
 /// A leader's link to one follower.
 pub(crate) trait FollowerLink: Sync {
-    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendResult>;
+    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendProgress>;
 
     /// Whether the follower runs in this process.
     fn is_local(&self) -> bool;
@@ -55,7 +52,6 @@ pub(crate) trait FollowerLink: Sync {
 
 /// An append whose result has not been processed.
 struct InFlightAppend {
-    previous: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
     /// The bytes in flight when it was sent, including its own. Its response time covers all of them.
@@ -74,7 +70,7 @@ struct AppendPipeline<'a> {
     /// A request that was taken from `input`, and waits for budget or for the appends before it.
     unsent: Option<AppendRequest>,
     in_flight: VecDeque<InFlightAppend>,
-    responses: FuturesOrdered<BoxFuture<'a, (AppendResult, Duration)>>,
+    responses: FuturesOrdered<BoxFuture<'a, (AppendProgress, Duration)>>,
     /// Zero until the first success, so that a follower that is down gets one append at a time.
     window: usize,
 }
@@ -154,8 +150,7 @@ impl AppendPipeline<'_> {
         }
         let is_partial = count < request.entries.len();
         request.entries.truncate(count);
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let last = request.last_log_id();
         if is_partial {
             // The follower's entries after these are not known to match.
             request.leader_commit = request.leader_commit.min(last);
@@ -165,24 +160,21 @@ impl AppendPipeline<'_> {
         // An empty append waits for an fsync only if another append can arrive before it.
         let timeout = if count == 0 && self.window == 0 && !is_pipelined { self.heartbeat_timeout } else { timeout };
         let backlog = self.in_flight_bytes() + bytes;
-        self.in_flight.push_back(InFlightAppend { previous, last, bytes, backlog, is_pipelined, _memory: memory });
+        self.in_flight.push_back(InFlightAppend { last, bytes, backlog, is_pipelined, _memory: memory });
         let started = Instant::now();
         let response = self.link.append(request, is_pipelined, timeout);
         self.responses.push_back(response.map(move |response| (response, started.elapsed())).boxed());
     }
 
     /// Processes the response to the oldest append. Returns its result, if openraft may see it.
-    fn process_response(&mut self, response: AppendResult, elapsed: Duration) -> Option<AppendProgress> {
-        let InFlightAppend { previous, last, backlog, is_pipelined, .. } = self.in_flight.pop_front()?;
+    fn process_response(&mut self, response: AppendProgress, elapsed: Duration) -> Option<AppendProgress> {
+        let InFlightAppend { backlog, is_pipelined, .. } = self.in_flight.pop_front()?;
+        let is_conflict = matches!(response, Ok(Err(AppendError::Conflict { .. })));
         // A conflict may have waited for an earlier append, so its time says nothing about the link.
-        if !matches!(response, Ok(AppendEntriesResponse::Conflict)) {
+        if !is_conflict {
             self.sizer.lock().adjust_limit_after_append(backlog, elapsed, response.is_ok());
         }
-        let is_next_empty = match self.in_flight.front() {
-            Some(next) => next.last == last,
-            None => self.unsent.as_ref().is_some_and(|next| next.entries.is_empty()),
-        };
-        if let Ok(AppendEntriesResponse::Success) = response {
+        if let Ok(Ok(_)) = response {
             self.window = match self.link.round_trip().filter(|time| *time >= MIN_PIPELINED_ROUND_TRIP) {
                 Some(round_trip) if elapsed > round_trip + MAX_QUEUEING_DELAY => self.window / 2,
                 Some(_) => self.window.max(2 * backlog).clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES),
@@ -193,14 +185,7 @@ impl AppendPipeline<'_> {
             (self.is_input_closed, self.unsent) = (true, None);
             (self.in_flight, self.responses) = Default::default();
         }
-        match response {
-            Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) if is_next_empty => None,
-            Ok(AppendEntriesResponse::Conflict) if is_pipelined => None,
-            Ok(AppendEntriesResponse::Conflict) if previous.is_none() => {
-                Some(Err(Unreachable::from_string("the follower reported a conflict before the first entry").into()))
-            }
-            response => Some(response.map(|response| response.into_stream_result(previous, last))),
-        }
+        (!(is_conflict && is_pipelined)).then_some(response)
     }
 }
 

@@ -5,10 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_storage_api::meta::CommandBatch;
 use cairn_storage_base::types::ReplicaId;
+use openraft::errors::Unreachable;
 use tokio::sync::Semaphore;
 
 use super::*;
 use crate::consensus::{ProposedBatch, Vote};
+use crate::group::message::AppendReplyV1;
+
+/// The follower's reply, or `None` if it is lost.
+type Reply = Option<AppendReplyV1>;
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 
@@ -36,7 +41,7 @@ struct ScriptedFollower {
     is_local: bool,
     round_trip: Option<Duration>,
     /// Returns the delay in round trips and the response, given the number of the append, from 1.
-    script: fn(usize) -> (u32, AppendResult),
+    script: fn(usize) -> (u32, Reply),
     sizer: Mutex<AppendSizer>,
     budget: PipelinedAppendBudget,
     /// When each append was sent.
@@ -45,9 +50,11 @@ struct ScriptedFollower {
 }
 
 impl FollowerLink for ScriptedFollower {
-    fn append(&self, _: AppendRequest, _: bool, _: Duration) -> BoxFuture<'_, AppendResult> {
+    fn append(&self, request: AppendRequest, _: bool, _: Duration) -> BoxFuture<'_, AppendProgress> {
         self.sent_at.lock().push(Instant::now());
-        let (round_trips, response) = (self.script)(self.sent_at.lock().len());
+        let (round_trips, reply) = (self.script)(self.sent_at.lock().len());
+        let result = reply.map(|reply| reply.into_result(request.prev_log_id, request.last_log_id()).unwrap());
+        let response = result.ok_or_else(|| Unreachable::from_string("lost").into());
         tokio::time::sleep(round_trips * ROUND_TRIP).map(|()| response).boxed()
     }
 
@@ -64,12 +71,12 @@ impl FollowerLink for ScriptedFollower {
     }
 }
 
-fn success(round_trips: u32) -> (u32, AppendResult) {
-    (round_trips, Ok(AppendEntriesResponse::Success))
+fn success(round_trips: u32) -> (u32, Reply) {
+    (round_trips, Some(AppendReplyV1::Success))
 }
 
 impl ScriptedFollower {
-    fn new(script: fn(usize) -> (u32, AppendResult)) -> Self {
+    fn new(script: fn(usize) -> (u32, Reply)) -> Self {
         let sizer = Mutex::new(AppendSizer::new());
         let budget = PipelinedAppendBudget(Arc::new(Semaphore::new(512)));
         let is_local = false;
@@ -152,32 +159,16 @@ async fn results_keep_the_order_of_the_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_acknowledged_after_a_lost_append() {
-    let follower =
-        ScriptedFollower::new(
-            |number| if number == 2 { (3, Err(Unreachable::from_string("lost").into())) } else { success(1) },
-        );
+    let follower = ScriptedFollower::new(|number| if number == 2 { (3, None) } else { success(1) });
     assert_eq!(follower.run_pipeline(requests(&[1; 4], 10)).await, [(Some(1), 1), (None, 4)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_conflict_is_reported_only_if_reordering_cannot_explain_it() {
     let follower =
-        ScriptedFollower::new(|number| if number < 3 { success(1) } else { (1, Ok(AppendEntriesResponse::Conflict)) });
+        ScriptedFollower::new(|number| if number < 3 { success(1) } else { (1, Some(AppendReplyV1::Conflict)) });
     assert_eq!(follower.run_pipeline(requests(&[1; 4], 10)).await, [(Some(1), 1), (Some(2), 2)]);
     assert_eq!(follower.run_pipeline(requests(&[1; 4], 10)).await, [(None, 1)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_success_cannot_confirm_leadership_for_a_later_empty_append() {
-    for units in [0, 8] {
-        let deposes = |number| if number < 3 { success(1) } else { (1, Ok(AppendEntriesResponse::HigherVote(vote()))) };
-        let follower = ScriptedFollower {
-            budget: PipelinedAppendBudget(Arc::new(Semaphore::new(units))),
-            ..ScriptedFollower::new(deposes)
-        };
-        let results = follower.run_pipeline(requests(&[1, 1, 0], 10)).await;
-        assert!(matches!(results[..], [(Some(1), _), (None, _)]), "{results:?}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
