@@ -4,6 +4,9 @@
 //!
 //! Every majority includes one of any half of the voters. So if half of them survive, the most complete of their logs
 //! has every committed entry. With fewer survivors, the last committed entries may be lost.
+//!
+//! A replica's state may be ahead of its log, after a crash between applying an entry or a snapshot and writing the log.
+//! The log then counts as ending at the applied entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -77,6 +80,44 @@ pub struct OfflineReplicaView {
     pub last_write_ms: Option<UnixMillis>,
 }
 
+/// The log of a stopped replica, and how far its state machine has come.
+struct StoppedReplica {
+    log: RaftLogStore,
+    applied: Option<LogId>,
+    applied_membership: Membership,
+}
+
+impl StoppedReplica {
+    /// Blocks the thread.
+    fn open(
+        db: Arc<DiskDb>,
+        stores: &dyn StateMachineFactory,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> Result<Self, SoleVoterError> {
+        let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
+        let log = RaftLogStore::open(db.clone(), group, replica, &RaftSettings::default()).map_err(io_error)?;
+        let marker = stores.open(db.database().clone(), group).and_then(|store| store.applied());
+        let (applied, membership) = match marker.map_err(|error| SoleVoterError::from_store(group, replica, error))? {
+            Some(marker) => codec::decode_marker(&marker).map_err(|error| io_error(error.into()))?,
+            None => Default::default(),
+        };
+        Ok(Self { log, applied, applied_membership: membership.membership().clone() })
+    }
+
+    /// Returns the applied entry, if the log neither contains nor continues it.
+    fn applied_beyond_log(&self) -> Option<LogId> {
+        let last = self.log.last_log_id();
+        let is_continued = |applied: &LogId| last.is_some_and(|last| last > *applied && last.index() > applied.index());
+        self.applied.filter(|applied| last != Some(*applied) && !is_continued(applied))
+    }
+
+    /// Returns the last entry that the replica has, in its log or in its state.
+    fn last_log_id(&self) -> Option<LogId> {
+        self.applied_beyond_log().or(self.log.last_log_id())
+    }
+}
+
 /// Reads a stopped replica's view of its group.
 ///
 /// # Errors
@@ -88,21 +129,18 @@ pub async fn read_replica_view(
     replica: ReplicaId,
 ) -> Result<OfflineReplicaView, SoleVoterError> {
     let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
-    let mut log = RaftLogStore::open(db.clone(), group, replica, &RaftSettings::default()).map_err(io_error)?;
-    let last = log.get_log_state().await.map_err(io_error)?.last_log_id;
-    let applied = stores.open(db.database().clone(), group).and_then(|store| store.applied());
-    let mut membership = match applied.map_err(|error| SoleVoterError::from_store(group, replica, error))? {
-        Some(marker) => codec::decode_marker(&marker).map_err(|error| io_error(error.into()))?.1.membership().clone(),
-        None => Membership::default(),
-    };
-    let mut reader = log.get_log_reader().await;
+    let stopped = StoppedReplica::open(db, stores, group, replica)?;
+    let last = stopped.last_log_id();
+    let mut membership = stopped.applied_membership;
+    let mut reader = stopped.log;
     let mut entries = pin!(reader.entries_stream(0..u64::MAX).await);
     let mut last_write_ms = None;
     while let Some(entry) = entries.next().await {
-        match entry.map_err(io_error)?.payload {
-            Payload::Membership(newer) => membership = newer,
+        let Entry { log_id, payload } = entry.map_err(io_error)?;
+        match payload {
+            Payload::Membership(newer) if Some(log_id) > stopped.applied && Some(log_id) <= last => membership = newer,
             Payload::Normal(proposal) => last_write_ms = Some(proposal.batch().stamped_ms),
-            Payload::Blank => {}
+            Payload::Membership(_) | Payload::Blank => {}
         }
     }
     let disk = |voter: &ReplicaId| membership.get_node(voter).copied();
@@ -120,10 +158,15 @@ pub async fn read_replica_view(
 ///
 /// # Errors
 /// The disk cannot be read.
-pub fn is_below_recovery_floor(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<bool, SoleVoterError> {
+pub fn is_below_recovery_floor(
+    db: Arc<DiskDb>,
+    stores: &dyn StateMachineFactory,
+    group: GroupId,
+    replica: ReplicaId,
+) -> Result<bool, SoleVoterError> {
     let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
     let Some(floor) = db.load_recovery_floor(group, replica).map_err(io_error)? else { return Ok(false) };
-    Ok(RaftLogStore::open(db, group, replica, &RaftSettings::default()).map_err(io_error)?.last_log_id() < Some(floor))
+    Ok(StoppedReplica::open(db, stores, group, replica)?.last_log_id() < Some(floor))
 }
 
 fn term_and_index(last: Option<LogId>) -> (u64, u64) {
@@ -158,24 +201,35 @@ pub async fn fetch_log_position(
 #[inline(never)]
 pub fn make_only_voter(
     db: Arc<DiskDb>,
+    stores: &dyn StateMachineFactory,
     group: GroupId,
     replica: ReplicaId,
-) -> BoxFuture<'static, Result<(), SoleVoterError>> {
-    Box::pin(make_only_voter_unboxed(db, group, replica))
+) -> BoxFuture<'_, Result<(), SoleVoterError>> {
+    Box::pin(make_only_voter_unboxed(db, stores, group, replica))
 }
 
-async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), SoleVoterError> {
+async fn make_only_voter_unboxed(
+    db: Arc<DiskDb>,
+    stores: &dyn StateMachineFactory,
+    group: GroupId,
+    replica: ReplicaId,
+) -> Result<(), SoleVoterError> {
     let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
-    let mut log = RaftLogStore::open(db.clone(), group, replica, &RaftSettings::default()).map_err(io_error)?;
-    let state = log.get_log_state().await.map_err(io_error)?;
-
-    let last_term = state.last_log_id.map_or(0, |id| id.committed_leader_id().term);
+    let stopped = StoppedReplica::open(db.clone(), stores, group, replica)?;
+    let mut log = stopped.log.clone();
+    if let Some(applied) = stopped.applied_beyond_log() {
+        // openraft ignores a membership at or below the applied index.
+        log.truncate_after(Some(applied)).await.map_err(io_error)?;
+        log.purge(applied).await.map_err(io_error)?;
+    }
+    let last = log.last_log_id();
+    let last_term = last.map_or(0, |id| id.committed_leader_id().term);
     let term = log.vote().map_or(0, |vote| vote.leader_id.term).max(last_term) + TERM_GAP;
     let vote = Vote::new(term, replica);
     let members = BTreeMap::from([(replica, db.disk())]);
     let sole_membership =
         Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| io_error(io::Error::other(error)))?;
-    let index = state.last_log_id.map_or(0, |id| id.index() + 1);
+    let index = last.map_or(0, |id| id.index() + 1);
     let entry = Entry {
         log_id: LogId::new(LeaderId::new(term, replica), index),
         payload: Payload::Membership(sole_membership),
@@ -188,14 +242,5 @@ async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: Repli
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::consensus::codec::FormatError;
-
-    #[test]
-    fn an_unknown_error_is_not_damage() {
-        let is_damage = |error: io::Error| SoleVoterError::from_io(GroupId(0), ReplicaId(1), &error).is_damage();
-        assert!(is_damage(FormatError::new("the log", "a key is damaged").into()));
-        assert!(!is_damage(io::Error::other("Resource busy")) && !is_damage(io::ErrorKind::OutOfMemory.into()));
-    }
-}
+#[path = "sole_voter_test.rs"]
+mod tests;

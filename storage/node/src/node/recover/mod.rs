@@ -348,7 +348,8 @@ impl PlannedRecovery {
             }
             let db = survivor.disk.db.clone();
             let replica = survivor.replica;
-            let is_behind = run_blocking(move || is_below_recovery_floor(db, group, replica)).await?;
+            let is_behind =
+                run_blocking(move || is_below_recovery_floor(db, &store::open_group_store, group, replica)).await?;
             behind_collection.extend(is_behind.map_err(|error| recovery_error(error.to_string()))?.then_some(group));
             let voters = u32::try_from(voters.len()).unwrap_or(u32::MAX);
             plan.alone.push(SoleVoter { group, replica: survivor.replica, disk: survivor.disk.id(), voters });
@@ -451,7 +452,7 @@ impl PlannedRecovery {
         }
         for sole_voter in &self.plan.alone {
             let Some(disk) = self.disks.iter().find(|disk| disk.id() == sole_voter.disk) else { continue };
-            make_only_voter(disk.db.clone(), sole_voter.group, sole_voter.replica)
+            make_only_voter(disk.db.clone(), &store::open_group_store, sole_voter.group, sole_voter.replica)
                 .await
                 .map_err(|error| recovery_error(error.to_string()))?;
         }

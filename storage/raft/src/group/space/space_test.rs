@@ -67,7 +67,8 @@ async fn a_starved_voter_stores_a_recovery_floor_that_holds_until_it_has_caught_
     let leader = process.leader().unwrap();
     let starved = leader % 3 + 1;
     let is_below_floor = |process: &RaftTestProcess| {
-        crate::is_below_recovery_floor(process.dbs[&starved].clone(), GROUP, ReplicaId(starved)).unwrap()
+        crate::is_below_recovery_floor(process.dbs[&starved].clone(), &*toy_store_factory(), GROUP, ReplicaId(starved))
+            .unwrap()
     };
     process.wait_until_caught_up(starved).await;
     process.replicas.set_space_levels(space_levels(&[(starved, SpaceLevel::Starved)]));
