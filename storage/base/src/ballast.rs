@@ -35,9 +35,6 @@ const MIN_TRIAL_LEN: u64 = 1 << 20;
 /// Fewer bytes than opening any database writes.
 const MIN_OPENING_LEN: u64 = 64 << 10;
 
-/// RocksDB options with which a database opens in little space: it neither flushes its log nor preallocates files.
-pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow_fallocate=false";
-
 /// The ballast of one disk: a file that is deleted to free space when the disk is full.
 #[derive(Debug)]
 pub struct Ballast {
@@ -209,7 +206,7 @@ pub fn delete_ballast_if_space_short(directory: &Path, reserve: u64) -> io::Resu
     free_bytes(directory)
 }
 
-/// Whether the database in `directory` should be opened with [`FRUGAL_ROCKSDB_OPTIONS`]: less than half of the reserve is
+/// Whether the database in `directory` should be opened in as little space as possible: less than half of the reserve is
 /// free, apart from the space that a deleted ballast takes back after the opening. Blocks the thread.
 pub fn needs_frugal_opening(directory: &Path, reserve: u64) -> bool {
     free_bytes(directory).is_ok_and(|free| free < reserve / 2 + target_len(reserve))

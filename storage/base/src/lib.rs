@@ -6,6 +6,7 @@ pub mod backoff;
 pub mod ballast;
 pub mod buffer;
 pub mod database_error;
+pub mod database_opening;
 mod deprecated;
 pub mod descriptors;
 pub mod direct;

@@ -16,6 +16,8 @@
 //!
 //! Keys are big-endian, values little-endian. Values are format version 1.
 
+#[cfg(test)]
+mod opening_test;
 mod queue;
 mod work;
 
@@ -24,8 +26,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use cairn_storage_base::ballast;
 use cairn_storage_base::database_error::DatabaseErrorKind;
+use cairn_storage_base::database_opening;
 use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::block_count;
 use cairn_storage_base::memory;
@@ -144,13 +146,11 @@ impl ChunkIndexEntry {
 }
 
 impl ChunkIndex {
-    /// Opens the index, or creates an empty one.
+    /// Opens the index, or creates an empty one. All that it then holds is durable.
     pub fn open_or_create(path: &Path, options: &crate::ChunkStoreOptions) -> Result<Self, ChunkError> {
-        let mut settings = database_options(options);
-        if ballast::needs_frugal_opening(path, options.reserve_bytes) {
-            settings = settings.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS)?;
-        }
-        let db = DB::open(&settings, path)?;
+        let added_options = database_opening::prepare(path, options.reserve_bytes)
+            .map_err(ChunkError::io_mapper("failed to open the chunk index"))?;
+        let db = DB::open(&database_options(options).get_options_from_string(added_options)?, path)?;
         let has_worklists = db.get(work::note_key(work::WORKLISTS_ENABLED_NOTE))?.is_some().into();
         Ok(Self {
             has_worklists,

@@ -3,9 +3,11 @@
 //! records.
 //!
 //! **Durability.** Votes and log entries go through the disk's [`RaftLogWriter`] and are fsynced before they are acknowledged.
-//! State machine writes are not fsynced, because they can be replayed from the log entries, which precede them in the
-//! same write-ahead log. A crash truncates the write-ahead log at a single point, so a purge of log entries never
-//! survives without the earlier state writes that made it safe.
+//! State machine writes are not fsynced, because they can be replayed from the log entries. They may even precede those
+//! entries in the write-ahead log, since a majority can commit an entry without this disk; see `sole_voter`.
+//! A crash truncates the write-ahead log at a single point, so a purge of log entries never
+//! survives without the earlier state writes that made it safe. All that an opening recovers is durable before it returns
+//! ([`database_opening`]).
 //!
 //! Two checks detect the loss of acknowledged writes between starts. First, each batch of the writer records the
 //! replica's last log id, which must match the last entry found (`log_store`). Second, the fsynced sequence number
@@ -18,6 +20,8 @@ mod catch_up_pace;
 pub(crate) mod damage;
 pub(crate) mod keys;
 mod log_format;
+#[cfg(test)]
+mod opening_test;
 mod recovery_floor;
 pub(crate) mod salvage;
 pub(crate) mod snapshot_space;
@@ -38,7 +42,7 @@ use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::disk_share::DiskScheduler;
 use cairn_storage_base::runtime::BlockingThreadLimit;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
-use cairn_storage_base::{ballast, descriptors, durable};
+use cairn_storage_base::{database_opening, descriptors, durable};
 use cairn_storage_base::{memory, runtime};
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, WriteBufferManager};
@@ -165,16 +169,16 @@ impl DiskDb {
         }
         let descriptors = || families.iter().map(|(name, options)| ColumnFamilyDescriptor::new(*name, options.clone()));
         let db_error = |source| DiskDbOpenError::Database { path: path.to_owned(), source };
-        let mut options = tuning::database_options(write_buffers, reserve);
+        let added_options = database_opening::prepare(&path.join("db"), reserve).map_err(io_error)?;
+        let options = tuning::database_options(write_buffers, reserve)
+            .get_options_from_string(added_options)
+            .map_err(db_error)?;
         if !is_new && scan_logs_for_torn_tail(path)? && promised > 0 {
             // Opening for writing deletes the logs, with the records after the bad one that a salvage could restore.
             let probe = DB::open_cf_descriptors_read_only(&options, path.join("db"), descriptors(), false);
             if let Some(found) = probe.ok().map(|db| db.latest_sequence_number()).filter(|found| *found < promised) {
                 return Err(DiskDbOpenError::LostWrites { path: path.to_owned(), promised, found });
             }
-        }
-        if ballast::needs_frugal_opening(path, reserve) {
-            options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(db_error)?;
         }
         let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(db_error)?;
         let opened_at = Instant::now();

@@ -95,7 +95,8 @@ pub(crate) fn undo_or_finish_interrupted_swap(path: &Path) -> io::Result<()> {
     let replaced = path.join(REPLACED_DB_DIR);
     match (replaced.try_exists()?, current.try_exists()?) {
         (true, false) => durable::rename(&replaced, &current),
-        (true, true) => remove_tree_if_exists(&replaced),
+        // A kill may have come before the swap was fsynced.
+        (true, true) => durable::sync_dir(path).and_then(|()| remove_tree_if_exists(&replaced)),
         (false, _) => Ok(()),
     }
 }
