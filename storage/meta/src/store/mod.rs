@@ -154,6 +154,8 @@ impl GroupStore {
             self.db.write_opt(batch, &unsynced)?;
         }
         *in_memory = InMemoryState { state, restore_state, marker: Some(marker.to_vec()), has_pointer: true };
+        // The database buffers its write-ahead log. Without this, a kill would undo the last entries until they are replayed.
+        self.db.flush_wal(false)?;
         Ok(results)
     }
 

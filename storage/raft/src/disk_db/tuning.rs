@@ -53,6 +53,10 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     // After a crash the write-ahead log is good up to some point, which is at or after the last fsync.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
+    // Only with this option is an error of the write-ahead log final. Otherwise RocksDB recovers from a lack of space by
+    // itself: it retries the fsync and flushes one family after another, and does not open after a crash between two.
+    // Each writer must call `flush_wal`, or its last writes do not survive a kill.
+    options.set_manual_wal_flush(true);
     options.set_max_total_wal_size(clamped_fraction(reserve, 4, 8 << 20..=256 << 20));
     // Write table and blob files to the disk as they grow, not in one burst that the log's fsyncs would queue behind.
     // This only starts writeback: each file is still fsynced at its end.

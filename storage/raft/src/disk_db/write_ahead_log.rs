@@ -3,16 +3,15 @@
 //! RocksDB deletes a log file only once every column family in it is flushed. A family that is rarely written never
 //! fills its memtable, so the log would grow for hours, up to its limit in `tuning`. A start after a crash reads all of it.
 
-use std::fs;
+use cairn_storage_base::database_opening;
 
 use super::{DiskDb, MIN_FLUSH_BYTES};
 
 impl DiskDb {
     /// Returns the size of the write-ahead log's files. Blocks the thread.
     pub(super) fn write_ahead_log_bytes(&self) -> u64 {
-        let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
-        let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
-        logs.filter_map(|log| log.metadata().ok()).map(|log| log.len()).sum()
+        let logs = database_opening::list_write_ahead_logs(&self.path.join("db")).unwrap_or_default();
+        logs.iter().filter_map(|log| log.metadata().ok()).map(|log| log.len()).sum()
     }
 
     /// Flushes all memtables if that frees enough of the write-ahead log. The disk must have free space. Blocks the thread.
@@ -38,6 +37,7 @@ mod tests {
 
     fn write_bytes(db: &DiskDb, len: u64) {
         db.db.put_cf(&db.column_family(TOY_FAMILY).unwrap(), b"\xff", vec![0; len as usize]).unwrap();
+        db.db.flush_wal(false).unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -357,6 +357,8 @@ impl RaftLogWriter {
             self.statistics.syncs.fetch_add(1, Ordering::Relaxed);
             metrics::histogram!("cairn_meta_sync_seconds").record(started.elapsed());
             metrics::histogram!("cairn_meta_sync_requests").record(requests.len() as f64);
+        } else {
+            db.flush_wal(false).map_err(io::Error::other)?;
         }
         Ok(())
     }
