@@ -1,5 +1,6 @@
 //! The HTTP server: accepts connections, enforces their limits, and shuts down. It knows nothing about operations.
 
+mod date;
 mod http2;
 mod lifetime;
 mod slots;
@@ -245,6 +246,7 @@ async fn serve_connection(
     let handle = move |request| {
         handle_request(&handler, request, certificate.clone(), level).map(move |mut handled| {
             header_case.apply_to_response(&mut handled.response);
+            date::insert_date_header(handled.response.headers_mut());
             handled
         })
     };

@@ -3,8 +3,6 @@
 use std::future::poll_fn;
 
 use bytes::{Buf, Bytes};
-use cairn_gateway_protocol::xml::format_http_date;
-use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
@@ -19,6 +17,7 @@ use super::upload::{self, Http2RequestBody};
 use crate::api::s3::DroppedResponse;
 use crate::options::ServerLimits;
 use crate::pace::{MinRateTimer, SHUTDOWN_STALL_TIMEOUT, ShutdownToken};
+use crate::server::date::insert_date_header;
 
 /// Maximum length in bytes of a response's last piece that carries `END_STREAM` itself. A longer piece is followed by
 /// an empty one with that flag.
@@ -151,7 +150,7 @@ async fn send_response<B: Body<Data = Bytes> + Unpin>(
     }
     trim_header_values(&mut head.headers);
     head.headers.remove(header::CONNECTION);
-    head.headers.insert(header::DATE, format_http_date(now_ms()));
+    insert_date_header(&mut head.headers);
     let has_content = !is_head && !matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if let Some(length) = body.size_hint().exact().filter(|_| has_content) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
