@@ -1,15 +1,17 @@
-//! Lets a test set, stop or skew the clocks of one process, by preloading libfaketime.
+//! Lets a test set, stop or skew the clocks of one process, by preloading libfaketime. Also tests a
+//! cluster whose clocks are all wrong for a while.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use cairn_gateway::xml::format_http_date;
 use cairn_storage::types::now_ms;
 use http::HeaderValue;
 
-use super::NodeProcess;
-use crate::harness::eventually;
+use super::{NodeProcess, TestCluster, open_log_file};
+use crate::harness::{TestS3Client, cairn_command, eventually, seeded_body};
 
 /// Allowed delay between request and response, in seconds. Smaller than any clock offset that the tests use.
 const TOLERANCE_SECS: i64 = 15;
@@ -99,4 +101,71 @@ pub fn write_time_file(file: &Path, time: &str) {
 
 fn time_file_path(node: &NodeProcess) -> PathBuf {
     node.directory.with_extension("clock")
+}
+
+/// Starts nodes and a gateway whose wall clocks all follow the returned file.
+async fn start_cluster_with_one_clock(nodes: usize) -> (TestCluster, PathBuf) {
+    let mut cluster = TestCluster::without_nodes(&[]);
+    let time_file = cluster.directory.path().join("clock");
+    cluster.prepare_node = |node| node.environment = environment_for_file(&node.directory.with_file_name("clock"));
+    for _ in 0..nodes {
+        cluster.add_node().await;
+    }
+    let gateway = cairn_command()
+        .args(["gateway", "--listen", &format!("127.0.0.1:{}", cluster.s3_port)])
+        .args(["--join", &cluster.addresses().join(",")])
+        .envs(environment_for_file(&time_file))
+        .stdout(Stdio::null())
+        .stderr(open_log_file(&cluster.directory.path().join("gateway.log")))
+        .spawn();
+    cluster.gateway = Some(gateway.expect("the gateway starts"));
+    cluster.wait_until_ready(Duration::from_secs(60)).await;
+    cluster.wait_until_healthy(Duration::from_secs(60)).await;
+    (cluster, time_file)
+}
+
+/// Sets all clocks, and writes an object once they have followed.
+async fn set_clocks_ahead_and_write(s3: &mut TestS3Client, time_file: &Path, minutes: u64) {
+    write_time_file(time_file, &format!("+{}", minutes * 60));
+    s3.clock_offset_ms = minutes * 60_000;
+    // The gateway accepts this client's signature only at its own time, and the nodes only the gateway's.
+    eventually(&format!("a write with the clocks {minutes} minutes ahead"), Duration::from_secs(20), async || {
+        let put = s3.try_put("things", &minutes.to_string(), seeded_body(minutes, 100_000)).await;
+        put.is_ok_and(|status| status.is_success())
+    })
+    .await;
+}
+
+/// Two more steps stand for the time that passes meanwhile. With `CAIRN_CLOCK_MINUTES`, that many real minutes pass.
+#[tokio::test(flavor = "multi_thread")]
+async fn service_returns_when_all_clocks_are_corrected_after_running_two_hours_ahead() {
+    if find_libfaketime().is_none() {
+        return eprintln!("skipped: libfaketime is not installed");
+    }
+    let real_minutes = std::env::var("CAIRN_CLOCK_MINUTES").ok().map(|text| text.parse::<u64>().expect("a number"));
+    let (cluster, time_file) = start_cluster_with_one_clock(cairn_storage_testing::default_or_full(1, 3)).await;
+    let mut s3 = cluster.s3();
+    s3.create_bucket("things").await;
+    let offsets: &[u64] = if real_minutes.is_some() { &[120] } else { &[120, 140, 160] };
+    for minutes in offsets {
+        set_clocks_ahead_and_write(&mut s3, &time_file, *minutes).await;
+    }
+    let started = Instant::now();
+    while real_minutes.is_some_and(|minutes| started.elapsed() < Duration::from_secs(minutes * 60 + 10)) {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        set_clocks_ahead_and_write(&mut s3, &time_file, 120).await;
+    }
+
+    let corrected_at = Instant::now();
+    set_clocks_ahead_and_write(&mut s3, &time_file, 0).await;
+    println!("writes succeed {:.1?} after the correction", corrected_at.elapsed());
+    for minutes in offsets {
+        assert_eq!(s3.get("things", &minutes.to_string()).await, Some(seeded_body(*minutes, 100_000)));
+    }
+    cluster.wait_until_healthy(Duration::from_secs(60)).await;
+    // SDKs adjust the time of their signatures to this header.
+    let response = s3.send("HEAD", "/things", "", Vec::new()).await.expect("a response");
+    let date = &response.headers()["date"];
+    let is_recent = (0..TOLERANCE_SECS.unsigned_abs()).any(|age| format_http_date(now_ms() - age * 1000) == date);
+    assert!(is_recent, "the gateway's date is {date:?}");
 }

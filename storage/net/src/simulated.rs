@@ -3,22 +3,20 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
 
+/// Adds the caller's address to a request.
+pub type IdentifyCaller = Arc<dyn Fn(&mut Extensions, IpAddr) + Send + Sync>;
+
 /// The network, as the calling process sees it.
 pub trait SimulatedNetwork: Sync {
-    /// Serves `router` until the future is dropped. `identify` adds the caller's address to a request.
-    fn listen(
-        &self,
-        address: SocketAddr,
-        router: Router,
-        identify: fn(&mut Extensions, IpAddr),
-    ) -> BoxFuture<'static, ()>;
+    /// Serves `router` until the future is dropped, which also closes its connections.
+    fn listen(&self, address: SocketAddr, router: Router, identify: IdentifyCaller) -> BoxFuture<'static, ()>;
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn SimulatedConnection>>>;
 }
 

@@ -76,8 +76,8 @@ pub(super) struct NodeConnector {
 /// closes the connection.
 pub(super) struct NodeConnection {
     sender: RequestSender,
-    /// Signs requests with the node's authentication challenge. The challenge stays valid, because it changes only when
-    /// the node restarts, which closes the connection.
+    /// Signs requests with the node's authentication challenge. The challenge stays valid, because a node closes its
+    /// connections when it changes.
     pub(super) signer: RpcSigner,
     opened_at: Instant,
     is_closed: AtomicBool,

@@ -182,11 +182,14 @@ fn authenticate(state: &super::RpcServerState, request: &Request) -> Result<Sign
 
 pub(super) fn authenticate_with(verifier: &RpcVerifier, request: &Request) -> Result<SignedClaims, RpcAuthError> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-    let claims = verifier.verify_headers_and_reject_replay(request.headers(), request.method(), target, now_ms())?;
-    if let Some(peer) = request.extensions().get::<ConnectionPeer>() {
-        peer.mark_authenticated();
+    let result = verifier.verify_headers_and_reject_replay(request.headers(), request.method(), target, now_ms());
+    match (&result, request.extensions().get::<ConnectionPeer>()) {
+        (Ok(_), Some(peer)) => peer.mark_authenticated(),
+        // A caller fetches the challenge only when it connects.
+        (Err(RpcAuthError::ClockSetBack), Some(peer)) => peer.close_all_connections(),
+        _ => {}
     }
-    Ok(claims)
+    result
 }
 
 pub(super) fn log_and_reject_auth_failure(error: RpcAuthError) -> RpcRejection {
@@ -197,6 +200,7 @@ pub(super) fn log_and_reject_auth_failure(error: RpcAuthError) -> RpcRejection {
         RpcAuthError::Wrong => "wrong",
         RpcAuthError::Replayed => "replayed",
         RpcAuthError::OtherRun => "other_run",
+        RpcAuthError::ClockSetBack => "clock_set_back",
     })
     .increment(1);
     tracing::warn!(%error, "rejected an internal request that failed authentication");

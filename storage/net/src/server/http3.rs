@@ -22,9 +22,10 @@ use tower::ServiceExt;
 
 use super::listen::{
     AcceptState, ConnectionPeer, HANDSHAKE_TIMEOUT, RpcConnectionLimits, evict_unauthenticated_if_full,
+    run_until_closed,
 };
 use crate::cluster::ClusterCredentials;
-use crate::wire::protocol::{MAX_CONNECTION_AGE, MAX_HEADERS_LEN, RpcProtocol};
+use crate::wire::protocol::{MAX_HEADERS_LEN, RpcProtocol};
 use crate::wire::quic::{self, ResetOnDrop};
 
 /// Maximum number of pending connection attempts.
@@ -56,7 +57,7 @@ fn server_config(credentials: &ClusterCredentials) -> io::Result<ServerConfig> {
 }
 
 pub(super) async fn accept_connections(endpoint: Endpoint, state: AcceptState) {
-    let AcceptState { router, credentials, stop, limits } = state;
+    let AcceptState { router, credentials, stop, close_all, limits } = state;
     let RpcConnectionLimits { total: max_connections, unauthenticated: max_unauthenticated } = limits;
     let mut connections = JoinSet::new();
     let mut unauthenticated = VecDeque::new();
@@ -74,12 +75,12 @@ pub(super) async fn accept_connections(endpoint: Endpoint, state: AcceptState) {
             continue;
         }
         let peer = incoming.remote_address().ip();
-        let connection_peer = ConnectionPeer::new(peer);
+        let connection_peer = ConnectionPeer::new(peer, close_all.clone());
         let Ok(config) = server_config(&credentials) else { continue };
         let Ok(connecting) = incoming.accept_with(Arc::new(config)) else { continue };
-        let task = connections.spawn(timeout(
-            MAX_CONNECTION_AGE,
+        let task = connections.spawn(run_until_closed(
             serve_connection(connecting, router.clone(), connection_peer.clone(), stop.clone()),
+            close_all.clone(),
         ));
         evict_unauthenticated_if_full(&mut unauthenticated, max_unauthenticated);
         unauthenticated.push_back((peer, connection_peer, task));

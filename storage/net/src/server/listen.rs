@@ -26,7 +26,7 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -37,7 +37,7 @@ use tower::Layer;
 
 use super::{admission, http3};
 use crate::cluster::ClusterCredentials;
-use crate::simulated::{SIMULATED_NETWORK, SimulatedNetwork};
+use crate::simulated::{IdentifyCaller, SIMULATED_NETWORK, SimulatedNetwork};
 use crate::wire::protocol::{self, RpcProtocol};
 use crate::wire::tls::{TLS_FIRST_BYTE, TLS_READ_BUFFER_LEN, TLS_WRITE_BUFFER_LEN};
 
@@ -105,6 +105,8 @@ pub(super) struct AcceptState {
     pub router: Router,
     pub credentials: Arc<ClusterCredentials>,
     pub stop: CancellationToken,
+    /// See [`ConnectionPeer::close_all_connections`].
+    pub close_all: Arc<Notify>,
     /// Maximum number of connections, and of unauthenticated ones among them.
     pub limits: RpcConnectionLimits,
 }
@@ -146,7 +148,7 @@ impl RpcServer {
         let endpoint =
             udp.as_ref().map(|udp| http3::server_endpoint(udp, &credentials)).transpose().map_err(listen_error)?;
         let stop = CancellationToken::new();
-        let state = AcceptState { router, credentials, stop: stop.clone(), limits };
+        let state = AcceptState { router, credentials, stop: stop.clone(), close_all: Arc::default(), limits };
         let quic = futures::future::OptionFuture::from(
             endpoint.map(|endpoint| http3::accept_connections(endpoint, state.clone())),
         );
@@ -156,8 +158,21 @@ impl RpcServer {
         Ok(Self { address: sockets.address, stop: stop.drop_guard(), task })
     }
 
-    fn start_simulated(network: &dyn SimulatedNetwork, address: SocketAddr, router: Router) -> Self {
-        let serving = network.listen(address, router, |request, peer| drop(request.insert(ConnectionPeer::new(peer))));
+    fn start_simulated(network: &'static dyn SimulatedNetwork, address: SocketAddr, router: Router) -> Self {
+        let close_all = Arc::new(Notify::new());
+        let signal = close_all.clone();
+        let identify: IdentifyCaller =
+            Arc::new(move |request, peer| drop(request.insert(ConnectionPeer::new(peer, signal.clone()))));
+        let listen = move || network.listen(address, router.clone(), identify.clone());
+        let first = listen();
+        let serving = async move {
+            let mut listener = first;
+            loop {
+                // A simulated connection lasts as long as its listener.
+                futures::future::select(listener, close_all.notified().boxed()).await;
+                listener = listen();
+            }
+        };
         let stop = CancellationToken::new();
         let task = tasks::INTERNAL_LISTENER.spawn(stop.clone().run_until_cancelled_owned(serving).map(drop).boxed());
         Self { address, stop: stop.drop_guard(), task }
@@ -187,7 +202,7 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
         let Some(accepted) = state.stop.run_until_cancelled(listener.accept()).await else { break };
         match accepted {
             Ok((stream, peer)) => {
-                let connection_peer = ConnectionPeer::new(peer.ip());
+                let connection_peer = ConnectionPeer::new(peer.ip(), state.close_all.clone());
                 let served = serve_connection(
                     stream,
                     state.clone(),
@@ -195,9 +210,9 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
                     connection_peer.clone(),
                     graceful.watcher(),
                 );
+                let close_all = state.close_all.clone();
                 let task = runtime::spawn(async move {
-                    // A peer that disconnects is not worth logging.
-                    let _ = timeout(protocol::MAX_CONNECTION_AGE, served).await;
+                    run_until_closed(served, close_all).await;
                     drop(slot);
                 });
                 evict_unauthenticated_if_full(&mut unauthenticated, max_unauthenticated);
@@ -213,16 +228,32 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
     graceful.shutdown().await;
 }
 
+/// Runs a connection until it ends, reaches its maximum age, or is closed together with all others.
+pub(super) async fn run_until_closed(connection: impl Future, close_all: Arc<Notify>) {
+    tokio::select! {
+        biased;
+        () = close_all.notified() => {}
+        // A peer that disconnects is not worth logging.
+        _ = timeout(protocol::MAX_CONNECTION_AGE, connection) => {}
+    }
+}
+
 /// The peer of a connection: whether it has authenticated, and its address. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct ConnectionPeer {
     is_authenticated: Arc<AtomicBool>,
     address: Option<IpAddr>,
+    close_all: Arc<Notify>,
 }
 
 impl ConnectionPeer {
-    pub(super) fn new(address: IpAddr) -> Self {
-        Self { is_authenticated: Arc::default(), address: Some(address) }
+    pub(super) fn new(address: IpAddr, close_all: Arc<Notify>) -> Self {
+        Self { is_authenticated: Arc::default(), address: Some(address), close_all }
+    }
+
+    /// Closes every open connection of the server that accepted this one, as a restart would.
+    pub(super) fn close_all_connections(&self) {
+        self.close_all.notify_waiters();
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {

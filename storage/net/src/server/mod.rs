@@ -22,6 +22,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::State;
 use axum::routing::{get, post, put};
 use bytes::Bytes;
 use cairn_storage_api::client::{ClusterDisks, MetaService, RepairService, ServiceError};
@@ -178,7 +179,7 @@ pub fn rpc_router(backend: Arc<dyn RpcBackend>, secret: &ClusterSecret) -> Route
         spare_slots: SpareDiskSlots::new(),
         chunk_budget,
     });
-    let challenge = state.verifier.challenge();
+    let challenge = async |state: State<Arc<RpcServerState>>| state.verifier.challenge();
     let heartbeats = Router::new()
         .route(path::VIEW, get(groups::get_view))
         .route(path::FORMATION, get(groups::get_formation_status))
@@ -226,7 +227,7 @@ pub fn rpc_router(backend: Arc<dyn RpcBackend>, secret: &ClusterSecret) -> Route
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::admit_chunk_upload));
     let routes = Router::new()
         .route(path::HEALTH, get(groups::check_health))
-        .route(path::CHALLENGE, get(move || async move { challenge }))
+        .route(path::CHALLENGE, get(challenge))
         .merge(heartbeats)
         .merge(group_routes)
         .merge(disks)
@@ -242,7 +243,7 @@ pub fn rpc_router(backend: Arc<dyn RpcBackend>, secret: &ClusterSecret) -> Route
 /// vote on which node forms the cluster.
 pub fn waiting_router(ballot: Arc<Mutex<FormationBallot>>, secret: &ClusterSecret) -> Router {
     let verifier = Arc::new(RpcVerifier::new(secret));
-    let challenge = verifier.challenge();
+    let challenger = verifier.clone();
     let serve_ballot = move |request: axum::extract::Request| {
         let verifier = verifier.clone();
         let ballot = ballot.clone();
@@ -259,12 +260,14 @@ pub fn waiting_router(ballot: Arc<Mutex<FormationBallot>>, secret: &ClusterSecre
             "the node is waiting to join a cluster",
         )
     };
-    let challenge = get(move || async move { challenge });
+    let challenge = get(move || async move { challenger.challenge() });
     layers::with_common_layers(
         Router::new().route(path::CHALLENGE, challenge).route(path::WAITING, get(serve_ballot)).fallback(refuse),
     )
 }
 
+#[cfg(test)]
+mod clock_step_test;
 #[cfg(test)]
 mod slow_disks_test;
 #[cfg(test)]

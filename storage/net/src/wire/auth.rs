@@ -4,14 +4,7 @@
 //!
 //! Responses are not signed, so without TLS they can be forged.
 //!
-//! The list of used signatures is bounded. That matters only if it fills in less time than two clocks differ by. Valid
-//! requests from a caller whose clock is behind can then be rejected, and without TLS a recorded request from a caller
-//! whose clock is ahead can be replayed.
-//!
-//! Within the bound on remembered requests, a request cannot be replayed to the same node. The challenge prevents a
-//! replay to another node or after a restart.
-
-use std::collections::HashSet;
+//! The `replay` module decides whether a request with a valid signature is new.
 
 use cairn_storage_api::cluster::ClusterSecret;
 use cairn_storage_base::types::{ClusterLevel, UnixMillis};
@@ -24,12 +17,9 @@ use subtle::ConstantTimeEq;
 
 use super::context::RpcContext;
 use super::level::LEVEL_HEADER;
+pub use super::replay::{AuthChallenge, MAX_CLOCK_SKEW_MS};
+use super::replay::{ReplayGuard, ReplayVerdict};
 
-/// Maximum clock skew between sender and receiver, including transit time, in milliseconds.
-pub const MAX_CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
-/// Capacity of each of the two sets (`young` and `old`) in which [`ReplayCache`] remembers requests. An entry takes about
-/// 16 bytes.
-const REPLAY_SET_CAPACITY: usize = 512 << 10;
 /// Domain separator: distinguishes this use of the secret, and this signature format, from any other.
 const DOMAIN_SEPARATOR: &[u8] = b"cairn internal http 3\n";
 
@@ -39,10 +29,6 @@ const BODY_HASH_HEADER: HeaderName = HeaderName::from_static("x-cairn-body");
 const CONTEXT_HEADER: HeaderName = HeaderName::from_static("x-cairn-context");
 const CHALLENGE_HEADER: HeaderName = HeaderName::from_static("x-cairn-challenge");
 const SIGNATURE_HEADER: HeaderName = HeaderName::from_static("x-cairn-signature");
-
-/// A public random value of each [`RpcVerifier`]. It binds a signature to the one verifier that can detect its replay, so
-/// the signature is invalid on another node and after a restart, regardless of clocks.
-pub type AuthChallenge = [u8; 16];
 
 /// Why the authentication of an internal request failed. The sender learns no more than this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,8 +43,11 @@ pub enum RpcAuthError {
     Wrong,
     #[error("the request is a replay of an earlier one")]
     Replayed,
-    #[error("the request was signed for another node, or before this node restarted")]
+    #[error("the request was signed for another node, or before this node restarted or its clock was set back")]
     OtherRun,
+    /// The verifier has just replaced its challenge, so every caller must reconnect.
+    #[error("this node's clock was set back; reconnect")]
+    ClockSetBack,
 }
 
 /// How a request's body is covered by the signature.
@@ -80,7 +69,7 @@ impl SignedBody<'_> {
     }
 }
 
-/// Signs requests to one node, until that node restarts.
+/// Signs requests to one node, until that node's challenge changes.
 #[derive(Clone)]
 pub struct RpcSigner {
     key: Hmac<Sha256>,
@@ -90,9 +79,7 @@ pub struct RpcSigner {
 
 impl RpcSigner {
     pub fn new(secret: &ClusterSecret, challenge: AuthChallenge) -> Self {
-        // HMAC takes a key of any length; the error cannot come up.
-        let key = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap_or_else(|_| Hmac::new(&Default::default()));
-        Self { key, challenge: hex::encode(challenge) }
+        Self { key: signing_key(secret), challenge: hex::encode(challenge) }
     }
 
     /// Adds the signature headers to a request that is sent at `now`. `target` is the path and query.
@@ -109,13 +96,13 @@ impl RpcSigner {
         let nonce = hex::encode(rand::rng().random::<[u8; 12]>());
         let body = body.header_value();
         let context = context.to_header_value();
-        let signature = hex::encode(self.compute_signature(method, target, [&time, &nonce, &body, &context]));
+        let signature = compute_signature(&self.key, method, target, [&self.challenge, &time, &nonce, &body, &context]);
         let all = [
             (TIME_HEADER, time),
             (NONCE_HEADER, nonce),
             (BODY_HASH_HEADER, body),
             (CONTEXT_HEADER, context),
-            (SIGNATURE_HEADER, signature),
+            (SIGNATURE_HEADER, hex::encode(signature)),
         ];
         // Five more headers follow: the challenge, the level, the request id, and the length and host that HTTP adds.
         headers.reserve(all.len() + 5);
@@ -129,24 +116,28 @@ impl RpcSigner {
             }
         }
     }
+}
 
-    fn compute_signature(&self, method: &Method, target: &str, headers: [&str; 4]) -> [u8; 32] {
-        let mut mac = self.key.clone();
-        mac.update(DOMAIN_SEPARATOR);
-        // None of these can hold a line feed.
-        for part in [method.as_str(), target, &self.challenge].into_iter().chain(headers) {
-            mac.update(part.as_bytes());
-            mac.update(b"\n");
-        }
-        mac.finalize().into_bytes().into()
+fn signing_key(secret: &ClusterSecret) -> Hmac<Sha256> {
+    // HMAC takes a key of any length; the error cannot come up.
+    Hmac::new_from_slice(secret.as_bytes()).unwrap_or_else(|_| Hmac::new(&Default::default()))
+}
+
+fn compute_signature(key: &Hmac<Sha256>, method: &Method, target: &str, headers: [&str; 5]) -> [u8; 32] {
+    let mut mac = key.clone();
+    mac.update(DOMAIN_SEPARATOR);
+    // None of these can hold a line feed.
+    for part in [method.as_str(), target].into_iter().chain(headers) {
+        mac.update(part.as_bytes());
+        mac.update(b"\n");
     }
+    mac.finalize().into_bytes().into()
 }
 
 /// Verifies request signatures and rejects replays.
 pub struct RpcVerifier {
-    challenge: AuthChallenge,
-    signer: RpcSigner,
-    replays: Mutex<ReplayCache>,
+    key: Hmac<Sha256>,
+    replays: Mutex<ReplayGuard>,
 }
 
 /// The signed claims of an authenticated request: its body hash and its context.
@@ -172,16 +163,12 @@ impl RpcVerifier {
     }
 
     pub(crate) fn with_challenge(secret: &ClusterSecret, challenge: AuthChallenge) -> Self {
-        Self {
-            challenge,
-            signer: RpcSigner::new(secret, challenge),
-            replays: Mutex::new(ReplayCache::new(REPLAY_SET_CAPACITY)),
-        }
+        Self { key: signing_key(secret), replays: Mutex::new(ReplayGuard::new(challenge)) }
     }
 
     /// Returns the challenge that senders must include in their signatures.
     pub fn challenge(&self) -> AuthChallenge {
-        self.challenge
+        self.replays.lock().challenge()
     }
 
     /// Verifies the signature headers before the body is read. The caller must then check the body with
@@ -203,12 +190,12 @@ impl RpcVerifier {
         let nonce = header_text(NONCE_HEADER)?;
         let body = header_text(BODY_HASH_HEADER)?;
         let context = headers.get(CONTEXT_HEADER).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Release)?;
-        if header_text(CHALLENGE_HEADER).map_err(|_| RpcAuthError::Release)? != self.signer.challenge {
-            return Err(RpcAuthError::OtherRun);
-        }
+        let challenge_text = header_text(CHALLENGE_HEADER).map_err(|_| RpcAuthError::Release)?;
+        let mut challenge = AuthChallenge::default();
+        hex::decode_to_slice(challenge_text, &mut challenge).map_err(|_| RpcAuthError::OtherRun)?;
         let mut signature = [0; 32];
         hex::decode_to_slice(header_text(SIGNATURE_HEADER)?, &mut signature).map_err(|_| RpcAuthError::Missing)?;
-        let expected = self.signer.compute_signature(method, target, [time, nonce, body, context]);
+        let expected = compute_signature(&self.key, method, target, [challenge_text, time, nonce, body, context]);
         let time: UnixMillis = time.parse().map_err(|_| RpcAuthError::Missing)?;
         if now.abs_diff(time) > MAX_CLOCK_SKEW_MS {
             return Err(RpcAuthError::Skewed);
@@ -222,54 +209,12 @@ impl RpcVerifier {
         };
         let mut signature_prefix = [0; 8];
         signature_prefix.copy_from_slice(&expected[..8]);
-        if !self.replays.lock().insert_if_new(u64::from_le_bytes(signature_prefix), time, now) {
-            return Err(RpcAuthError::Replayed);
+        match self.replays.lock().admit(challenge, u64::from_le_bytes(signature_prefix), time, now) {
+            ReplayVerdict::New => Ok(claims),
+            ReplayVerdict::Replayed => Err(RpcAuthError::Replayed),
+            ReplayVerdict::OtherChallenge => Err(RpcAuthError::OtherRun),
+            ReplayVerdict::ChallengeReplaced => Err(RpcAuthError::ClockSetBack),
         }
-        Ok(claims)
-    }
-}
-
-/// Remembers recent requests, by a prefix of their signature, to detect replays. Its size is bounded. If it must evict
-/// entries early, it rejects all requests that are no newer than the evicted ones.
-struct ReplayCache {
-    set_capacity: usize,
-    young: HashSet<u64>,
-    old: HashSet<u64>,
-    /// The time of the newest request in `young` and in `old`.
-    young_newest: UnixMillis,
-    old_newest: UnixMillis,
-    /// When `young` was last emptied.
-    rotated_at: UnixMillis,
-    /// Requests signed up to this time may have been evicted, so they are rejected as possible replays.
-    evicted_until: UnixMillis,
-}
-
-impl ReplayCache {
-    fn new(set_capacity: usize) -> Self {
-        Self {
-            set_capacity,
-            young: HashSet::new(),
-            old: HashSet::new(),
-            young_newest: 0,
-            old_newest: 0,
-            rotated_at: 0,
-            evicted_until: 0,
-        }
-    }
-
-    fn insert_if_new(&mut self, signature_prefix: u64, time: UnixMillis, now: UnixMillis) -> bool {
-        if self.young.len() >= self.set_capacity || now.saturating_sub(self.rotated_at) > 2 * MAX_CLOCK_SKEW_MS {
-            // Requests older than the window are rejected anyway.
-            self.evicted_until = self.evicted_until.max(self.old_newest.min(now));
-            self.old = std::mem::take(&mut self.young);
-            self.old_newest = std::mem::take(&mut self.young_newest);
-            self.rotated_at = now;
-        }
-        if time <= self.evicted_until || self.old.contains(&signature_prefix) || !self.young.insert(signature_prefix) {
-            return false;
-        }
-        self.young_newest = self.young_newest.max(time);
-        true
     }
 }
 
@@ -373,18 +318,5 @@ mod tests {
             verify_headers_and_body(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW),
             Err(RpcAuthError::Release)
         );
-    }
-
-    #[test]
-    fn evicted_requests_cannot_be_replayed() {
-        let mut replays = ReplayCache::new(4);
-        for name in 0..20 {
-            assert!(replays.insert_if_new(name, NOW + name, NOW + name));
-        }
-        for name in 0..20 {
-            assert!(!replays.insert_if_new(name, NOW + name, NOW + 30), "{name}");
-        }
-        assert!(replays.young.len() + replays.old.len() <= 8);
-        assert!(replays.insert_if_new(100, NOW + 31, NOW + 31));
     }
 }

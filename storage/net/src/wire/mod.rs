@@ -13,6 +13,7 @@ pub mod path;
 pub mod pieces;
 pub mod protocol;
 pub mod quic;
+mod replay;
 pub mod request_id;
 pub mod tls;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, HttpBody};
-use cairn_storage_net::simulated;
+use cairn_storage_net::simulated::{self, IdentifyCaller};
 use cairn_storage_net::wire::protocol::{PING_INTERVAL, PING_TIMEOUT};
 use futures::future::BoxFuture;
-use http::{Extensions, Request, Response, header};
+use http::{Request, Response, header};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
@@ -64,7 +64,7 @@ struct NetworkRule {
 struct SimListener {
     process: SimPid,
     router: Router,
-    identify: fn(&mut Extensions, IpAddr),
+    identify: IdentifyCaller,
 }
 
 pub static LINK_SPEED: OnceLock<TransferSpeed> = OnceLock::new();
@@ -116,7 +116,7 @@ fn is_blocked(client: HostId, server: HostId) -> bool {
 pub struct SimNetwork;
 
 impl simulated::SimulatedNetwork for SimNetwork {
-    fn listen(&self, _: SocketAddr, router: Router, identify: fn(&mut Extensions, IpAddr)) -> BoxFuture<'static, ()> {
+    fn listen(&self, _: SocketAddr, router: Router, identify: IdentifyCaller) -> BoxFuture<'static, ()> {
         let process = scheduler::current_process();
         let id = rand::random();
         let _replaced = LISTENERS.lock().insert(process.host, (id, SimListener { process, router, identify }));
