@@ -13,6 +13,7 @@ mod databases;
 mod drills;
 mod faults;
 mod firewall;
+mod frozen_disks;
 mod full_voters;
 mod hard_disks;
 mod history;
