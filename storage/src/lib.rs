@@ -357,6 +357,11 @@ pub mod buffer {
     pub use crate::deprecated::buffer::*;
 }
 
+/// Prepares the opening of a RocksDB database, so that everything it recovers is durable.
+pub mod database_opening {
+    pub use cairn_storage_base::database_opening::*;
+}
+
 /// Divides the process's file descriptors between storage and connections, and recognizes their exhaustion.
 pub mod descriptors {
     pub use cairn_storage_base::descriptors::*;

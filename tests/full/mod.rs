@@ -3,6 +3,8 @@
 
 mod filled_by_others;
 mod reclaim;
+mod second_fault;
+mod thin_volume;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
