@@ -75,6 +75,8 @@ impl FormationBallot {
             }
             read => read.map_err(std::io::Error::other)?,
         };
+        // A kill may have come before the last save was durable, and other nodes will rely on its vote.
+        durable::sync_dir(directory)?;
         let file: BallotFile = serde_json::from_str(&text)?;
         let is_supported = file.format == BALLOT_FORMAT_VERSION;
         is_supported
