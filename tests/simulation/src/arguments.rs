@@ -28,7 +28,7 @@ pub struct SimulationArguments {
     /// Run each seed again beside a CPU hog, and compare the digests of their events
     #[arg(long)]
     pub replay: bool,
-    /// Fail unless the seeds together reach every rare path
+    /// Fail unless the seeds together reach every rare path or, with --hour, outlast every kind of fault
     #[arg(long)]
     pub coverage: bool,
     /// Also print the servers' logs; twice for S3 requests and debug logs, three times for internal requests

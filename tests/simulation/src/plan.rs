@@ -9,6 +9,8 @@ use rand::{random, random_range, random_ratio};
 
 use crate::machine::network::TransferSpeed;
 
+/// The duration of an [`HourLongFault`].
+pub const HOUR: Duration = Duration::from_secs(3600);
 /// The grace time under early collection. It is so long that only the fence rejects a late commit.
 const LONG_GRACE: Duration = Duration::from_secs(86_400);
 /// Early collection keeps a deleted manifest for at least four rounds of four seconds.
@@ -34,7 +36,9 @@ pub enum SimFault {
     SlowLink,
     LoseMessages,
     DelayMessages,
-    ClockStep,
+    /// The wall clock steps ahead, and back at the end
+    ClockAhead,
+    ClockBehind,
     SlowDisk,
     HungDisk,
     FullDisk,
@@ -48,6 +52,15 @@ impl SimFault {
         matches!(self, Self::DeadDisk | Self::BitRot | Self::LostSegment)
     }
 
+    pub fn steps_clock(self) -> bool {
+        matches!(self, Self::ClockAhead | Self::ClockBehind)
+    }
+
+    /// Whether the fault ends the host's process, which the service manager starts again afterwards.
+    pub fn ends_process(self) -> bool {
+        matches!(self, Self::Kill | Self::PowerCut | Self::Stop)
+    }
+
     pub fn needs_disk(self) -> bool {
         self.destroys_data() || matches!(self, Self::SlowDisk | Self::HungDisk | Self::FullDisk)
     }
@@ -55,6 +68,30 @@ impl SimFault {
     /// Whether requests must succeed while one node has this fault.
     pub fn is_tolerated(self) -> bool {
         !matches!(self, Self::Split | Self::LoseMessages | Self::DelayMessages)
+    }
+}
+
+/// A temporary fault that lasts an hour.
+#[derive(Debug, Clone, Copy)]
+pub struct HourLongFault {
+    pub kind: SimFault,
+    /// Whether all hosts, or all disks, have the fault at once. Otherwise one voter has it.
+    pub is_everywhere: bool,
+}
+
+impl HourLongFault {
+    pub fn all() -> Vec<Self> {
+        use SimFault::{CutLink, Firewall, NoOutbound, Split};
+        let temporary = SimFault::value_variants().iter().copied().filter(|kind| !kind.destroys_data());
+        // On all hosts, these amount to `Isolate`.
+        let everywhere = temporary.clone().filter(|kind| !matches!(kind, Firewall | NoOutbound | CutLink | Split));
+        let on_one = temporary.map(|kind| Self { kind, is_everywhere: false });
+        on_one.chain(everywhere.map(|kind| Self { kind, is_everywhere: true })).collect()
+    }
+
+    /// Returns the name of the counter of the runs in which service returned after this fault.
+    pub fn counter_name(self) -> String {
+        format!("an hour of {:?} on {}", self.kind, if self.is_everywhere { "all hosts" } else { "one node" })
     }
 }
 
@@ -79,6 +116,9 @@ pub struct Overrides {
     /// Once fill small disks of unequal sizes with chunks and metadata, as every third seed does
     #[arg(long)]
     fill: bool,
+    /// Let one fault last an hour, as every eleventh seed does, in a small cluster. Seeds take the kinds in turn
+    #[arg(long)]
+    pub hour: bool,
 }
 
 #[derive(Debug)]
@@ -105,6 +145,7 @@ pub struct SimulationPlan {
     pub loses_majority: bool,
     /// Whether the disks are once small, and fill up.
     pub fills_disks: bool,
+    pub hour_long_fault: Option<HourLongFault>,
     pub grace: Duration,
     /// The grace time once all data is deleted, unless it is collected early. Most seeds shorten it, to leave more time
     /// for faults.
@@ -128,7 +169,9 @@ pub fn speed(latency_us: u64, kib_per_second: u64) -> TransferSpeed {
 
 impl SimulationPlan {
     pub fn from_seed(seed: u64, overrides: Overrides) -> Self {
-        let nodes = overrides.nodes.map_or(pick_random(&[3, 3, 3, 4, 4, 5, 6, 7]), usize::from);
+        // Heartbeats take most of an hour's real time, so a search for such faults uses small clusters.
+        let sizes: &[usize] = if overrides.hour { &[3, 3, 4] } else { &[3, 3, 3, 4, 4, 5, 6, 7] };
+        let nodes = overrides.nodes.map_or(pick_random(sizes), usize::from);
         // With few kinds, each one meets the others often.
         let kinds = (0..pick_random(&[2, 4, 8, 30])).map(|_| pick_random(SimFault::value_variants()));
         let kinds = kinds.chain(random_ratio(1, 3).then_some(SimFault::Split)).collect();
@@ -139,11 +182,13 @@ impl SimulationPlan {
         let collects_early = overrides.early || (overrides.grace.is_none() && seed % 8 == 7);
         // Every second of those seeds, so that a short search cannot miss it by chance.
         let loses_majority = collects_early && seed % 2 != seed / 8 % 2;
+        let hour_long_faults = HourLongFault::all();
+        let has_hour = overrides.hour || seed % 11 == 10 && overrides.rounds.is_none();
         Self {
             seed,
             nodes,
             disks_per_node: if nodes < 6 { pick_random(&[1, 1, 2]) } else { 1 },
-            groups: pick_random(&[1, 1, 2, 3]),
+            groups: if overrides.hour { 1 } else { pick_random(&[1, 1, 2, 3]) },
             failures: if nodes >= 5 { random_range(1..=2) } else { 1 },
             redundancy: pick_random(&["copies", "2+2", "4+2"][..nodes / 2]),
             has_server: random(),
@@ -155,6 +200,7 @@ impl SimulationPlan {
             collects_early,
             loses_majority,
             fills_disks: overrides.fill || seed % 3 == 2 && overrides.rounds.is_none(),
+            hour_long_fault: has_hour.then(|| hour_long_faults[seed as usize % hour_long_faults.len()]),
             grace: if collects_early { LONG_GRACE } else { grace },
             final_grace: if overrides.grace.is_some() || random_ratio(1, 5) { grace } else { Duration::from_secs(3) },
             // The survivor must remain a voter while it is down.
@@ -178,6 +224,7 @@ impl SimulationPlan {
             has_server: false,
             has_growing_groups: false,
             has_outage: false,
+            hour_long_fault: None,
             has_short_logs: true,
             collects_early,
             loses_majority: false,
@@ -199,9 +246,10 @@ impl SimulationPlan {
         // A clock that jumps ahead shortens the grace time, and a full disk starts early collection.
         let grace = GcGrace(GcGrace::FLOOR.0.min(self.grace.as_millis() as u64));
         let min_grace = Duration::from_millis(grace.manifest_grace_ms() + grace.chunk_grace_ms());
-        if self.collects_early || self.faults.contains(&SimFault::ClockStep) {
+        let kinds = || self.faults.iter().copied().chain(self.hour_long_fault.map(|fault| fault.kind));
+        if self.collects_early || kinds().any(SimFault::steps_clock) {
             Duration::ZERO
-        } else if self.fills_disks || self.faults.contains(&SimFault::FullDisk) {
+        } else if self.fills_disks || kinds().any(|kind| kind == SimFault::FullDisk) {
             min_grace.min(MIN_EARLY_GRACE)
         } else {
             min_grace

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::arguments::SimulationArguments;
 use crate::machine::journal::{OUTCOME_FILE, RunOutcome};
 use crate::machine::segments::tempdir;
+use crate::plan::HourLongFault;
 
 /// The real time after which one of several seeds counts as deadlocked.
 const SEED_TIMEOUT: Duration = Duration::from_secs(600);
@@ -93,9 +94,12 @@ pub fn run(arguments: &SimulationArguments) -> ExitCode {
         totals.counters.iter().for_each(|(name, count)| println!("{count:14} {name}"));
         println!("{} seeds in {:.0?}, {} failed", totals.seeds, started.elapsed(), totals.failed);
     }
-    let is_missed = |name: &&str| arguments.coverage && totals.counters.get(*name).is_none_or(|count| *count == 0);
-    let missed =
-        RARE_PATH_COUNTERS.into_iter().filter(is_missed).inspect(|name| println!("never reached: {name}")).count();
+    let required = match arguments.overrides.hour {
+        true => HourLongFault::all().into_iter().map(HourLongFault::counter_name).collect(),
+        false => RARE_PATH_COUNTERS.map(str::to_owned).to_vec(),
+    };
+    let is_missed = |name: &&String| arguments.coverage && totals.counters.get(*name).is_none_or(|count| *count == 0);
+    let missed = required.iter().filter(is_missed).inspect(|name| println!("never reached: {name}")).count();
     if totals.seeds > 0 && totals.failed == 0 && missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

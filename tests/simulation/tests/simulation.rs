@@ -126,6 +126,13 @@ mod snapshot {
     }
 }
 
+mod hour {
+    #[test]
+    fn in_full_service_returns_without_a_restart_after_an_hour_of_each_temporary_fault() {
+        super::simulate("0 --seeds 30 --hour --rounds 0 --coverage");
+    }
+}
+
 mod replay {
     #[test]
     fn in_full_fifty_seeds_replay_identically_and_reach_the_rare_paths() {

@@ -85,7 +85,8 @@ pub async fn pause_gateway(cluster: &'static SimCluster) {
     let upload = transfers::PausedUpload::start(cluster, point).await;
     let deadline = now() + duration;
     while has_clock_steps && now() < deadline {
-        inject_fault(cluster, SimFault::ClockStep, pick_random(&cluster.members()), random_seconds(0.0..20.0)).await;
+        let step = pick_random(&[SimFault::ClockAhead, SimFault::ClockBehind]);
+        inject_fault(cluster, step, pick_random(&cluster.members()), random_seconds(0.0..20.0)).await;
         sleep(random_seconds(0.0..20.0)).await;
     }
     sleep(deadline.saturating_sub(now())).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -12,7 +13,7 @@ use crate::cluster::{RESERVE_BYTES, SimCluster, SimMember};
 use crate::machine::journal::{self, note};
 use crate::machine::network::{NetworkEffect, inject_network_fault};
 use crate::machine::scheduler::{self, HostId, now};
-use crate::plan::{SimFault, pick_random, speed};
+use crate::plan::{HOUR, SimFault, pick_random, speed};
 
 /// Set while there is damage that only a scrub finds.
 pub static HAS_SILENT_DAMAGE: AtomicBool = AtomicBool::new(false);
@@ -22,7 +23,7 @@ static STOPPED_HOSTS: Mutex<BTreeSet<HostId>> = Mutex::new(BTreeSet::new());
 /// Injects a fault, and ends it after `duration`. Destroyed data stays destroyed.
 pub async fn inject_fault(cluster: &'static SimCluster, fault: SimFault, target: SimMember, duration: Duration) {
     let host = target.host;
-    let stops_process = matches!(fault, SimFault::Kill | SimFault::PowerCut | SimFault::Stop | SimFault::Pause);
+    let stops_process = fault.ends_process() || fault == SimFault::Pause;
     if stops_process && !STOPPED_HOSTS.lock().insert(host) {
         return;
     }
@@ -90,13 +91,7 @@ pub async fn inject_fault(cluster: &'static SimCluster, fault: SimFault, target:
             )
             .await
         }
-        SimFault::ClockStep => {
-            let step_ms = pick_random(&[300, 5_000, 120_000, 900_000, 86_400_000]) * pick_random(&[-1, 1]);
-            note!("  by {step_ms} ms");
-            scheduler::lock_host(host).clock_error_ms += step_ms;
-            sleep(duration).await;
-            scheduler::lock_host(host).clock_error_ms -= step_ms;
-        }
+        SimFault::ClockAhead | SimFault::ClockBehind => step_clocks(fault, &[host], duration).await,
         SimFault::SlowDisk => {
             let disk = disk();
             disk.faults.lock().slow_speed = Some(speed(pick_random(&[50_000, 400_000]), 1_000));
@@ -123,6 +118,37 @@ pub async fn inject_fault(cluster: &'static SimCluster, fault: SimFault, target:
     if stops_process {
         STOPPED_HOSTS.lock().remove(&host);
     }
+}
+
+/// Injects a temporary fault on all hosts or all disks at once, and ends it after `duration`.
+pub async fn inject_everywhere(cluster: &'static SimCluster, fault: SimFault, duration: Duration) {
+    let mut targets = cluster.members();
+    if fault.steps_clock() {
+        note!("{fault:?} on all hosts for {duration:.1?}");
+        journal::increment_counter("steps of all clocks");
+        return step_clocks(fault, &targets.iter().map(|member| member.host).collect::<Vec<_>>(), duration).await;
+    }
+    if fault.needs_disk() {
+        let each_disk = |member: SimMember| {
+            member.disks.clone().into_iter().map(move |disk| SimMember { disks: vec![disk], ..member.clone() })
+        };
+        targets = targets.into_iter().flat_map(each_disk).collect();
+    }
+    join_all(targets.into_iter().map(|target| inject_fault(cluster, fault, target, duration))).await;
+}
+
+/// Steps the wall clocks of `hosts` by the same amount, and corrects them after `duration`.
+async fn step_clocks(fault: SimFault, hosts: &[HostId], duration: Duration) {
+    let mut sizes_ms = vec![300, 5_000, 120_000, 900_000, 7_200_000, 86_400_000];
+    // A long fault tests the most if its wrong times do not overlap the right ones.
+    if duration >= HOUR {
+        sizes_ms.retain(|size_ms| *size_ms > duration.as_millis() as i64);
+    }
+    let step_ms = pick_random(&sizes_ms) * if fault == SimFault::ClockAhead { 1 } else { -1 };
+    note!("  by {step_ms} ms");
+    hosts.iter().for_each(|host| scheduler::lock_host(*host).clock_error_ms += step_ms);
+    sleep(duration).await;
+    hosts.iter().for_each(|host| scheduler::lock_host(*host).clock_error_ms -= step_ms);
 }
 
 async fn stop_host(cluster: &SimCluster, fault: SimFault, target: &SimMember) {

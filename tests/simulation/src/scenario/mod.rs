@@ -3,6 +3,7 @@
 mod early;
 mod faults;
 mod full_disks;
+mod hour;
 mod lost_majority;
 mod objects;
 mod operator;
@@ -28,7 +29,7 @@ use crate::cluster::{ClientRequest, ClientResponse, SimCluster};
 use crate::machine::disk;
 use crate::machine::journal::{self, fail, note};
 use crate::machine::scheduler::now;
-use crate::plan::{SimFault, SimulationPlan, pick_random};
+use crate::plan::{HourLongFault, SimFault, SimulationPlan, pick_random};
 
 const BUCKETS: [&str; 2] = ["registers", "objects"];
 /// The servers' counters of conditions that no fault may cause.
@@ -94,6 +95,7 @@ enum ScenarioRound {
     PausedGateway,
     LostMajority,
     FullDisks,
+    Hour(HourLongFault),
 }
 
 impl ScenarioRound {
@@ -112,6 +114,9 @@ impl ScenarioRound {
         if plan.fills_disks {
             rounds.insert(rand::random_range(0..=rounds.len()), Self::FullDisks);
         }
+        if let Some(fault) = plan.hour_long_fault {
+            rounds.insert(rand::random_range(0..=rounds.len()), Self::Hour(fault));
+        }
         rounds.extend(plan.has_outage.then_some(Self::Outage));
         rounds
     }
@@ -124,6 +129,7 @@ impl ScenarioRound {
             Self::PausedGateway => early::pause_gateway(cluster).boxed(),
             Self::Script(script) => return scripts::run(cluster, *script).await,
             Self::FullDisks => return full_disks::run(cluster).await,
+            Self::Hour(fault) => return hour::run(cluster, *fault).await,
             Self::Outage => return simulate_site_outage(cluster).await,
             Self::LostMajority => {
                 return lost_majority::run(
@@ -143,6 +149,7 @@ async fn run_client<F: Future<Output = ()>>(think_time: Duration, operation: imp
     loop {
         // Bursts make requests overlap, and hit the read cache.
         sleep(think_time.mul_f64(rand::random_range(0.0..pick_random(&[0.05, 4.0])))).await;
+        hour::pause_if_load_is_thin().await;
         let _load_guard = LOAD_LOCK.read().await;
         operation().await;
     }
@@ -196,13 +203,11 @@ async fn inject_overlapping_faults(cluster: &'static SimCluster) {
                 sleep(Duration::from_millis(2)).await;
             }
         }
-        if !fault.destroys_data() || std::mem::take(&mut may_destroy) {
-            running.spawn(faults::inject_fault(
-                cluster,
-                fault,
-                target,
-                random_seconds(0.0..pick_random(&[1.0, 6.0, 20.0])),
-            ));
+        let duration = random_seconds(0.0..pick_random(&[1.0, 6.0, 20.0]));
+        if fault.steps_clock() && rand::random_ratio(1, 4) {
+            running.spawn(faults::inject_everywhere(cluster, fault, duration));
+        } else if !fault.destroys_data() || std::mem::take(&mut may_destroy) {
+            running.spawn(faults::inject_fault(cluster, fault, target, duration));
         }
         if rand::random_ratio(1, 8) {
             running.spawn(operator::run_random_command(cluster));
