@@ -7,36 +7,37 @@ use cairn_storage_testing::default_or_full;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::harness::{TestS3Client, TestServer, seeded_body};
+use crate::harness::{TestS3Client, TestServer, env_number, seeded_body};
 
 /// The values that a key may hold: the last acknowledged write, or a later write whose outcome is unknown.
 #[derive(Debug, Clone, Default)]
 pub struct PossibleValues {
-    acknowledged: Option<WrittenObject>,
-    unknown: Option<Option<WrittenObject>>,
+    pub acknowledged: Option<WrittenObject>,
+    pub unknown: Option<Option<WrittenObject>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrittenObject {
-    seed: u64,
-    length: usize,
+    pub seed: u64,
+    pub length: usize,
 }
 
 pub type WriteJournal = BTreeMap<String, PossibleValues>;
 
-pub const WRITERS: u64 = 4;
+pub const BUCKET: &str = "crash";
+const WRITERS: u64 = 4;
 const KEYS_PER_WRITER: u64 = 40;
 
 /// Returns the number of rounds, which `CAIRN_CRASH_ROUNDS` overrides.
 fn round_count() -> u64 {
-    std::env::var("CAIRN_CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(default_or_full(5, 50))
+    env_number("CAIRN_CRASH_ROUNDS").unwrap_or(default_or_full(5, 50))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_any_moment_nothing_acknowledged_is_lost() {
     let mut rng = StdRng::seed_from_u64(7);
     let mut server = TestServer::start(3, &["--gc-grace", "20s", "--chunk-size", "1MiB"]).await;
-    server.s3().create_bucket("crash").await;
+    server.s3().create_bucket(BUCKET).await;
     let mut journals: Vec<WriteJournal> = vec![WriteJournal::new(); WRITERS as usize];
 
     for round in 0..round_count() {
@@ -61,7 +62,7 @@ async fn killed_at_any_moment_nothing_acknowledged_is_lost() {
     }
 }
 
-pub async fn write_until_failure(s3: TestS3Client, seed: u64, writer: u64, mut journal: WriteJournal) -> WriteJournal {
+async fn write_until_failure(s3: TestS3Client, seed: u64, writer: u64, mut journal: WriteJournal) -> WriteJournal {
     let mut rng = StdRng::seed_from_u64(seed);
     loop {
         let key = format!("w{writer}/{:03}", rng.random_range(0..KEYS_PER_WRITER));
@@ -75,8 +76,8 @@ pub async fn write_until_failure(s3: TestS3Client, seed: u64, writer: u64, mut j
             },
         });
         let result = match written {
-            Some(WrittenObject { seed, length }) => s3.try_put("crash", &key, seeded_body(seed, length)).await,
-            None => s3.try_delete("crash", &key).await,
+            Some(WrittenObject { seed, length }) => s3.try_put(BUCKET, &key, seeded_body(seed, length)).await,
+            None => s3.try_delete(BUCKET, &key).await,
         };
         match result {
             Ok(status) if status.is_success() => possible.acknowledged = written,
@@ -96,7 +97,7 @@ pub async fn write_until_failure(s3: TestS3Client, seed: u64, writer: u64, mut j
 /// Checks every key in the journal, and treats the value it finds as acknowledged from then on.
 pub async fn verify_journal(s3: &TestS3Client, journal: &mut WriteJournal, round: u64) {
     for (key, possible) in journal.iter_mut() {
-        let stored = s3.get("crash", key).await;
+        let stored = s3.get(BUCKET, key).await;
         let is_stored = |written: &Option<WrittenObject>| match (written, &stored) {
             (None, None) => true,
             (Some(written), Some(bytes)) => *bytes == seeded_body(written.seed, written.length),
@@ -116,6 +117,6 @@ pub async fn verify_journal(s3: &TestS3Client, journal: &mut WriteJournal, round
 pub async fn verify_listing(s3: &TestS3Client, journals: &[WriteJournal], round: u64) {
     let expected: Vec<&String> =
         journals.iter().flatten().filter(|(_, possible)| possible.acknowledged.is_some()).map(|(key, _)| key).collect();
-    let listed = s3.list("crash").await;
+    let listed = s3.list(BUCKET).await;
     assert_eq!(listed.iter().collect::<Vec<_>>(), expected, "round {round}: the list");
 }

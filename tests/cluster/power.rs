@@ -8,8 +8,9 @@ use std::path::Path;
 use rand::rngs::StdRng;
 
 use super::TestCluster;
+use crate::powercut::file::{IoMode, PAGE_LEN};
 use crate::powercut::mount::MountedVolume;
-use crate::powercut::volume::{MemoryVolume, PAGE_LEN, ROOT_INODE};
+use crate::powercut::volume::{MemoryVolume, ROOT_INODE};
 
 const COPY_BUFFER_LEN: u64 = 1 << 20;
 
@@ -48,15 +49,6 @@ impl PowerCutVolumes {
     }
 }
 
-/// Whether volumes can be mounted here.
-pub fn can_mount_volumes() -> bool {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    MountedVolume::mount(MemoryVolume::default(), directory.path()).is_some_and(|mounted| {
-        mounted.unmount();
-        true
-    })
-}
-
 /// Copies the tree under `from` into the volume, preserving holes, and syncs all of it.
 fn copy_into_volume(volume: &mut MemoryVolume, inode: u64, from: &Path) {
     for entry in fs::read_dir(from).expect("a directory") {
@@ -77,7 +69,7 @@ fn copy_into_volume(volume: &mut MemoryVolume, inode: u64, from: &Path) {
             let mut bytes = vec![0; usize::try_from(at.end - at.start).expect("a piece")];
             file.read_exact_at(&mut bytes, at.start).expect("it is read");
             for_each_nonzero_page(&bytes, at.start, |page, at| {
-                volume.write(child_inode, at, page).expect("it is written")
+                volume.write(child_inode, at, page, IoMode::Buffered).expect("it is written");
             });
         }
         volume.truncate(child_inode, metadata.len()).expect("it has its length");
@@ -97,7 +89,8 @@ fn copy_out_of_volume(volume: &MemoryVolume, inode: u64, to: &Path) {
         } else {
             let file = File::create_new(&to).expect("it is created");
             for at in copy_ranges(attributes.len) {
-                let bytes = volume.read(child_inode, at.start, at.end - at.start).expect("it is read");
+                let bytes =
+                    volume.read(child_inode, at.start, at.end - at.start, IoMode::Buffered).expect("it is read");
                 for_each_nonzero_page(&bytes, at.start, |page, at| file.write_all_at(page, at).expect("it is written"));
             }
             file.set_len(attributes.len).expect("it has its length");

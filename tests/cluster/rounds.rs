@@ -19,15 +19,16 @@ use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
 use super::post_fault::{ObjectLedger, wait_for_only_live_data};
-use super::power::{self, PowerCutVolumes};
+use super::power::PowerCutVolumes;
 use super::shape::ClusterShape;
 use super::snapshots::{self, SnapshotWorkload};
 use super::versions::VersionsWorkload;
 use super::workload::{KEYS, KeyWorkload, chunked_lengths};
 use super::{TestCluster, clock, databases, old_disk, segments};
 use crate::full::fill_free_space;
-use crate::harness::{LoopDisk, TestS3Client, eventually, flip_random_byte, seeded_body};
+use crate::harness::{LoopDisk, TestS3Client, env_number, eventually, flip_random_byte, seeded_body};
 use crate::hung::FrozenFileSystem;
+use crate::powercut::mount::can_mount_volumes;
 
 const ARGUMENTS: &[&str] = &["--gc-grace", "2s", "--reserve", "64MiB", "--lifecycle-day", "2s"];
 const RESTART_SETTINGS: [&[&str]; 4] =
@@ -97,10 +98,6 @@ const SHORT_RUN_FAULTS: [RoundFault; 2] = [RoundFault::PartialPartition, RoundFa
 /// The faults that the full suite applies to an erasure-coded cluster.
 const CODED_RUN_FAULTS: [RoundFault; 3] = [RoundFault::Kill, RoundFault::FlippedBits, RoundFault::DeletedSegment];
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|value| value.parse().ok())
-}
-
 /// A cluster of three nodes, each on its own file system if mounting is permitted.
 struct FaultTestbed {
     cluster: TestCluster,
@@ -147,7 +144,7 @@ impl FaultTestbed {
 
     /// Returns the fault kinds that this machine supports, and reports the others as skipped.
     fn supported_faults(&self, kinds: &[RoundFault]) -> Vec<RoundFault> {
-        let has_power = power::can_mount_volumes();
+        let has_power = can_mount_volumes();
         let (supported, unsupported) = kinds.iter().copied().partition::<Vec<RoundFault>, _>(|fault| match fault {
             RoundFault::Clock => self.can_fake_clock,
             RoundFault::HungDisk | RoundFault::FullDisks => !self.disks.is_empty(),

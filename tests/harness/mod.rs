@@ -114,8 +114,7 @@ impl TestServer {
         let url = format!("{}/_cairn/health/ready", self.url());
         let deadline = Instant::now() + timeout;
         loop {
-            if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().expect("a child")) {
-                self.child = None;
+            if let Some(status) = self.poll_exit() {
                 return Err(status);
             }
             if responds_ok(&url).await {
@@ -124,6 +123,13 @@ impl TestServer {
             assert!(Instant::now() < deadline, "not ready within {timeout:?}:\n{}", self.log_tail());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    /// Returns the exit status once, if the process has ended.
+    pub fn poll_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut()?.try_wait().expect("a child")?;
+        self.child = None;
+        Some(status)
     }
 
     /// Kills the server with SIGKILL, so that nothing is flushed or logged.
@@ -197,12 +203,7 @@ impl TestServer {
 
     /// Sums a metric over all series whose line contains `label`. Returns 0 if there are none.
     pub async fn sum_metric(&self, name: &str, label: &str) -> f64 {
-        self.scrape_metrics()
-            .await
-            .lines()
-            .filter(|line| line.split(['{', ' ']).next() == Some(name) && line.contains(label))
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .sum()
+        sum_metric(&self.scrape_metrics().await, name, label)
     }
 
     fn log_path(&self) -> PathBuf {
@@ -258,6 +259,20 @@ pub fn cairn_command_for(binary: impl AsRef<std::ffi::OsStr>) -> Command {
         .env("CAIRN_RESERVE", "16MiB")
         .stdin(Stdio::null());
     command
+}
+
+/// Sums a metric over all series in `metrics` whose line contains `label`. Returns 0 if there are none.
+pub fn sum_metric(metrics: &str, name: &str, label: &str) -> f64 {
+    metrics
+        .lines()
+        .filter(|line| line.split(['{', ' ']).next() == Some(name) && line.contains(label))
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+        .sum()
+}
+
+/// Returns the number in an environment variable, if it is set.
+pub fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().expect("the variable holds a number"))
 }
 
 fn pid(child: &Child) -> Pid {

@@ -1,63 +1,42 @@
-//! Simulates power cuts underneath the whole process, including its chunk stores and RocksDB instances. Unsynced pages
-//! and directory entries may be lost, but no acknowledged write may be.
+//! The power-cut drill. Under writes, each round injects a pair of faults, and then cuts the power underneath the whole
+//! process. Unsynced pages and directory entries may be lost, but no acknowledged write may be.
+//!
+//! The rounds run in series, each on a new server and with the next seed. `CAIRN_FAULT_SEED` sets the first seed, and
+//! `CAIRN_POWER_CUTS` the number of rounds.
 
+mod drill;
+mod faults;
+pub mod file;
+mod load;
 pub mod mount;
+mod plan;
 pub mod spindle;
 pub mod volume;
 
-use std::time::Duration;
+use cairn_storage_testing::default_or_full;
+use futures::StreamExt;
 
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use self::mount::can_mount_volumes;
+use crate::harness::env_number;
 
-use self::mount::MountedVolume;
-use self::volume::MemoryVolume;
-use crate::crash::{WRITERS, WriteJournal, verify_journal, verify_listing, write_until_failure};
-use crate::harness::TestServer;
-
-/// Returns the number of rounds, which `CAIRN_POWER_CUTS` overrides.
-fn round_count() -> u64 {
-    std::env::var("CAIRN_POWER_CUTS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(3)
-}
-
-/// `CAIRN_POWER_CUT_SEED` repeats a run.
-fn seed() -> u64 {
-    std::env::var("CAIRN_POWER_CUT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(11)
-}
+/// A round mostly waits for the server's timers.
+const CONCURRENT_SERIES: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_loses_nothing_that_was_acknowledged() {
-    let mut rng = StdRng::seed_from_u64(seed());
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mount_point = directory.path().join("power");
-    let disks: Vec<_> = (1..=3).map(|number| mount_point.join(format!("disk{number}"))).collect();
-    let Some(mut mounted) = MountedVolume::mount(MemoryVolume::default(), &mount_point) else {
+async fn a_power_cut_after_two_faults_loses_nothing_that_was_acknowledged() {
+    if !can_mount_volumes() {
         eprintln!("skipped: file systems cannot be mounted here");
         return;
-    };
-    let mut server = TestServer::start_on(directory, disks, &["--gc-grace", "20s", "--chunk-size", "1MiB"]).await;
-    server.s3().create_bucket("crash").await;
-    let mut journals: Vec<WriteJournal> = vec![WriteJournal::new(); WRITERS as usize];
-    for round in 0..round_count() {
-        let writers = journals.into_iter().enumerate().map(|(writer, journal)| {
-            let seed = rng.random();
-            tokio::spawn(write_until_failure(server.s3(), seed, writer as u64, journal))
-        });
-        let writers: Vec<_> = writers.collect();
-        tokio::time::sleep(Duration::from_millis(rng.random_range(100..3_000))).await;
-        let surviving = mounted.cut_power(&mut rng);
-        server.kill();
-        journals = Vec::new();
-        for writer in writers {
-            journals.push(writer.await.expect("the writer ends when the server does"));
-        }
-        mounted.replace_volume(surviving);
-        server.restart().await;
-        for journal in &mut journals {
-            verify_journal(&server.s3(), journal, round).await;
-        }
-        verify_listing(&server.s3(), &journals, round).await;
     }
-    server.kill();
-    mounted.unmount();
+    let first_seed = env_number("CAIRN_FAULT_SEED").unwrap_or(32);
+    let rounds = env_number("CAIRN_POWER_CUTS").unwrap_or(default_or_full(3, 200));
+    let series_len = default_or_full(1, 5);
+    let all_series = (0..rounds.div_ceil(series_len)).map(|index| async move {
+        let seed = first_seed + index;
+        let result = tokio::spawn(drill::run_series(seed, series_len.min(rounds - index * series_len))).await;
+        result.err().map(|error| format!("seed {seed}: {error}"))
+    });
+    let results: Vec<_> = futures::stream::iter(all_series).buffer_unordered(CONCURRENT_SERIES).collect().await;
+    let failures: Vec<String> = results.into_iter().flatten().collect();
+    assert!(failures.is_empty(), "{} series failed:\n{}", failures.len(), failures.join("\n"));
 }

@@ -4,7 +4,6 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
@@ -13,24 +12,23 @@ use fuser::{
     ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
     WriteFlags,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rustix::fs::OFlags;
 
+use super::faults::{FaultInjector, IoOperation};
+use super::file::{IoMode, PAGE_LEN};
 use super::spindle::{DiskAccess, DiskTiming, HardDiskActivity, SpindleModel};
-use super::volume::{FsError, InodeAttributes, MemoryVolume, PAGE_LEN};
+use super::volume::{CAPACITY_PAGES, FsError, InodeAttributes, MemoryVolume};
 
 /// How long the kernel caches attributes and entries. Nothing else changes the volume.
 const TTL: Duration = Duration::from_secs(60);
-/// The reported file system size in pages: 16 GiB.
-const CAPACITY_PAGES: u64 = 4 << 20;
-
-/// How often a hung read checks whether it may continue.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A volume that is mounted. Unmounted when it is dropped.
 pub struct MountedVolume {
     volume: Arc<Mutex<MemoryVolume>>,
-    reads_hang: Arc<AtomicBool>,
+    faults: Arc<FaultInjector>,
     spindle: Arc<Mutex<Option<SpindleModel>>>,
     session: Option<BackgroundSession>,
     mount_point: PathBuf,
@@ -43,12 +41,12 @@ impl MountedVolume {
         let volume = Arc::new(Mutex::new(volume));
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("powercut".to_owned()), MountOption::NoAtime];
-        let reads_hang = Arc::new(AtomicBool::new(false));
+        let faults = Arc::new(FaultInjector::default());
         let spindle = Arc::new(Mutex::new(None));
-        let disk = FuseVolume { volume: volume.clone(), reads_hang: reads_hang.clone(), spindle: spindle.clone() };
+        let disk = FuseVolume { volume: volume.clone(), faults: faults.clone(), spindle: spindle.clone() };
         let session = fuser::spawn_mount(disk, mount_point, &config);
         let session = session.inspect_err(|error| eprintln!("nothing can be mounted: {error}")).ok()?;
-        Some(Self { volume, reads_hang, spindle, session: Some(session), mount_point: mount_point.to_owned() })
+        Some(Self { volume, faults, spindle, session: Some(session), mount_point: mount_point.to_owned() })
     }
 
     /// Cuts the power: every later call fails. Returns the state that survives on the disk.
@@ -66,10 +64,24 @@ impl MountedVolume {
         self.spindle.lock().as_ref().expect("a timing is set").work
     }
 
+    /// Locks the volume, which blocks all calls of the mount point.
+    pub fn lock_volume(&self) -> MutexGuard<'_, MemoryVolume> {
+        self.volume.lock()
+    }
+
+    pub fn faults(&self) -> &FaultInjector {
+        &self.faults
+    }
+
     /// Blocks all reads until the returned guard is dropped. Other operations are unaffected.
-    pub fn hang_reads(&self) -> HungReadsGuard {
-        self.reads_hang.store(true, Ordering::Relaxed);
-        HungReadsGuard(self.reads_hang.clone())
+    pub fn hang_reads(&self) -> HangGuard {
+        self.hang(IoOperation::Read)
+    }
+
+    /// Blocks all calls of one operation until the returned guard is dropped.
+    pub fn hang(&self, operation: IoOperation) -> HangGuard {
+        self.faults.begin_hang(operation);
+        HangGuard { faults: self.faults.clone(), operation }
     }
 
     /// Unmounts the volume, which must not be in use, and returns its current state.
@@ -83,6 +95,12 @@ impl MountedVolume {
         unmount_session(self.session.take().expect("it is mounted"));
         *self = Self::mount(volume, &self.mount_point).expect("it could be mounted before");
     }
+}
+
+/// Whether volumes can be mounted here.
+pub fn can_mount_volumes() -> bool {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    MountedVolume::mount(MemoryVolume::default(), directory.path()).map(MountedVolume::unmount).is_some()
 }
 
 /// Unmounts. It is not an error if the kernel closed the connection while the session was reading its last request.
@@ -101,18 +119,22 @@ impl Drop for MountedVolume {
     }
 }
 
-/// Guard that keeps a volume's reads hanging until it is dropped.
-pub struct HungReadsGuard(Arc<AtomicBool>);
+/// Guard that keeps one operation of a volume hanging until it is dropped.
+pub struct HangGuard {
+    faults: Arc<FaultInjector>,
+    operation: IoOperation,
+}
 
-impl Drop for HungReadsGuard {
+impl Drop for HangGuard {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
+        self.faults.end_hang(self.operation);
     }
 }
 
+#[derive(Clone)]
 struct FuseVolume {
     volume: Arc<Mutex<MemoryVolume>>,
-    reads_hang: Arc<AtomicBool>,
+    faults: Arc<FaultInjector>,
     spindle: Arc<Mutex<Option<SpindleModel>>>,
 }
 
@@ -124,7 +146,9 @@ impl From<FsError> for Errno {
             FsError::NotADirectory => Self::ENOTDIR,
             FsError::IsADirectory => Self::EISDIR,
             FsError::NotEmpty => Self::ENOTEMPTY,
-            FsError::PowerCut => Self::EIO,
+            FsError::NoSpace => Self::ENOSPC,
+            FsError::Interrupted => Self::EINTR,
+            FsError::Io | FsError::PowerCut => Self::EIO,
         }
     }
 }
@@ -154,7 +178,23 @@ fn permission_bits(mode: u32) -> u16 {
     u16::try_from(mode & 0o7777).unwrap_or(0o600)
 }
 
+fn io_mode(flags: OpenFlags) -> IoMode {
+    let is_direct = OFlags::from_bits_retain(flags.0.cast_unsigned()).contains(OFlags::DIRECT);
+    if is_direct { IoMode::Direct } else { IoMode::Buffered }
+}
+
 impl FuseVolume {
+    /// Runs `call` once the operation does not hang, and passes it the injected error, if any.
+    fn submit(
+        &self,
+        operation: IoOperation,
+        inode: INodeNo,
+        call: impl FnOnce(&Self, Result<(), FsError>) + Send + 'static,
+    ) {
+        let this = self.clone();
+        self.faults.submit(operation, inode.0, Box::new(move |injected| call(&this, injected)));
+    }
+
     /// Calls `reply` after the time that `access` takes.
     fn reply_after(&self, access: DiskAccess, reply: impl FnOnce() + Send + 'static) {
         match &mut *self.spindle.lock() {
@@ -290,26 +330,18 @@ impl Filesystem for FuseVolume {
         _: FileHandle,
         offset: u64,
         size: u32,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let volume = self.volume.clone();
-        let reads_hang = self.reads_hang.clone();
-        let respond = move || match volume.lock().read(inode.0, offset, size.into()) {
-            Ok(bytes) => reply.data(&bytes),
-            Err(error) => reply.error(error.into()),
-        };
-        if !reads_hang.load(Ordering::Relaxed) {
-            return self.reply_after(DiskAccess::Read { inode: inode.0, offset, len: size.into() }, respond);
-        }
-        // Wait on another thread, so that other requests are still served.
-        std::thread::spawn(move || {
-            while reads_hang.load(Ordering::Relaxed) {
-                #[expect(clippy::disallowed_methods, reason = "this thread is no worker of the runtime")]
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            respond();
+        self.submit(IoOperation::Read, inode, move |this, injected| {
+            let volume = this.volume.clone();
+            this.reply_after(DiskAccess::Read { inode: inode.0, offset, len: size.into() }, move || {
+                match injected.and_then(|()| volume.lock().read(inode.0, offset, size.into(), io_mode(flags))) {
+                    Ok(bytes) => reply.data(&bytes),
+                    Err(error) => reply.error(error.into()),
+                }
+            });
         });
     }
 
@@ -321,17 +353,20 @@ impl Filesystem for FuseVolume {
         offset: u64,
         data: &[u8],
         _: WriteFlags,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         if let Some(spindle) = &mut *self.spindle.lock() {
             spindle.record_write(inode.0, data.len() as u64);
         }
-        match self.volume.lock().write(inode.0, offset, data) {
-            Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
-            Err(error) => reply.error(error.into()),
-        }
+        let data = data.to_vec();
+        self.submit(IoOperation::Write, inode, move |this, injected| {
+            match injected.and_then(|()| this.volume.lock().write(inode.0, offset, &data, io_mode(flags))) {
+                Ok(written) => reply.written(u32::try_from(written).unwrap_or(0)),
+                Err(error) => reply.error(error.into()),
+            }
+        });
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
@@ -339,16 +374,25 @@ impl Filesystem for FuseVolume {
     }
 
     fn fsync(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let volume = self.volume.clone();
-        self.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
-            send_result(reply, volume.lock().sync_file(inode.0))
+        self.submit(IoOperation::Fsync, inode, move |this, injected| {
+            let volume = this.volume.clone();
+            this.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
+                let result = match injected {
+                    Ok(()) => volume.lock().sync_file(inode.0),
+                    Err(FsError::Interrupted) => injected,
+                    Err(_) => volume.lock().fail_sync(inode.0, &mut StdRng::seed_from_u64(inode.0)).and(injected),
+                };
+                send_result(reply, result);
+            });
         });
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let volume = self.volume.clone();
-        self.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
-            send_result(reply, volume.lock().sync_directory(inode.0))
+        self.submit(IoOperation::Fsync, inode, move |this, injected| {
+            let volume = this.volume.clone();
+            this.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
+                send_result(reply, injected.and_then(|()| volume.lock().sync_directory(inode.0)));
+            });
         });
     }
 
@@ -370,7 +414,8 @@ impl Filesystem for FuseVolume {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        reply.statfs(CAPACITY_PAGES, CAPACITY_PAGES, CAPACITY_PAGES, 1 << 20, 1 << 20, 4096, 255, 4096);
+        let free_pages = self.volume.lock().free_pages();
+        reply.statfs(CAPACITY_PAGES, free_pages, free_pages, 1 << 20, 1 << 20, 4096, 255, 4096);
     }
 
     fn fallocate(
@@ -388,8 +433,8 @@ impl Filesystem for FuseVolume {
         let end = offset.saturating_add(length);
         let mut volume = self.volume.lock();
         match mode {
-            0 => send_result(reply, volume.allocate(inode.0, end)),
-            KEEP_SIZE => send_result(reply, volume.attributes(inode.0).map(drop)),
+            0 => send_result(reply, volume.allocate(inode.0, offset..end).and_then(|()| volume.grow_to(inode.0, end))),
+            KEEP_SIZE => send_result(reply, volume.allocate(inode.0, offset..end)),
             _ if mode == KEEP_SIZE | PUNCH_HOLE => send_result(reply, volume.punch_hole(inode.0, offset..end)),
             _ => reply.error(Errno::EOPNOTSUPP),
         }

@@ -1,14 +1,18 @@
-//! An in-memory file system that models power cuts. Synced state survives, along with a random subset of unsynced
-//! pages, lengths and directory entries. Does no I/O; `mount` exposes it as a directory.
+//! An in-memory file system that models power cuts, failed fsyncs and a lack of space. Synced state survives a cut,
+//! along with a random subset of unsynced pages, lengths and directory entries. Does no I/O; `mount` exposes it as a
+//! directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::ops::Range;
-use std::sync::Arc;
+use std::path::PathBuf;
 
 use rand::Rng;
 
-pub const PAGE_LEN: u64 = 4096;
+use super::file::{IoMode, VolumeFile};
+
+/// The size of the file system in pages: 16 GiB.
+pub const CAPACITY_PAGES: u64 = 4 << 20;
 pub const ROOT_INODE: u64 = 1;
 
 /// A file system error. Each variant maps to one errno.
@@ -19,28 +23,22 @@ pub enum FsError {
     NotADirectory,
     IsADirectory,
     NotEmpty,
+    NoSpace,
+    /// The device has reported an error.
+    Io,
+    Interrupted,
     /// The power has been cut.
     PowerCut,
 }
 
-type Page = Arc<[u8; PAGE_LEN as usize]>;
 type DirectoryEntries = BTreeMap<OsString, u64>;
 
-/// The contents of a file. A missing page is a hole.
-#[derive(Clone, Default)]
-struct FileImage {
-    len: u64,
-    pages: BTreeMap<u64, Page>,
-}
-
-#[derive(Clone, Default)]
-struct VolumeFile {
-    current: FileImage,
-    durable: FileImage,
-    /// Pages that were changed since the last sync.
-    dirty: BTreeSet<u64>,
-    /// The preallocated bytes at the start of the file, which `stat` counts although they have no pages.
-    allocated: u64,
+/// Another program that has filled the file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Filler {
+    pub free_pages: u64,
+    /// Whether it also takes all space that is freed later.
+    pub is_greedy: bool,
 }
 
 #[derive(Clone, Default)]
@@ -91,6 +89,7 @@ pub struct MemoryVolume {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     unsynced_changes: Vec<EntryChange>,
+    filler: Option<Filler>,
     is_power_cut: bool,
 }
 
@@ -101,6 +100,7 @@ impl Default for MemoryVolume {
             inodes: BTreeMap::from([(ROOT_INODE, root)]),
             next_inode: ROOT_INODE + 1,
             unsynced_changes: Vec::new(),
+            filler: None,
             is_power_cut: false,
         }
     }
@@ -115,9 +115,7 @@ impl MemoryVolume {
         let Inode { mode, content } = self.inode(inode)?;
         Ok(match content {
             InodeContent::File(file) => {
-                let pages =
-                    (file.current.pages.len() as u64).max(file.allocated.min(file.current.len).div_ceil(PAGE_LEN));
-                InodeAttributes { len: file.current.len, pages, mode: *mode, is_directory: false }
+                InodeAttributes { len: file.len(), pages: file.allocated_pages(), mode: *mode, is_directory: false }
             }
             InodeContent::Directory(_) => InodeAttributes { len: 0, pages: 0, mode: *mode, is_directory: true },
         })
@@ -134,9 +132,13 @@ impl MemoryVolume {
 
     pub fn create(&mut self, directory: u64, name: &OsStr, mode: u16, is_directory: bool) -> Result<u64, FsError> {
         let inode = self.next_inode;
+        let is_full = self.free_pages() == 0;
         let entries = &mut self.directory_mut(directory)?.current;
         if entries.contains_key(name) {
             return Err(FsError::Exists);
+        }
+        if is_full {
+            return Err(FsError::NoSpace);
         }
         entries.insert(name.to_owned(), inode);
         let content = if is_directory {
@@ -158,6 +160,7 @@ impl MemoryVolume {
             return Err(FsError::NotEmpty);
         }
         self.directory_mut(directory)?.current.remove(name);
+        self.release_space(inode);
         self.unsynced_changes.push(EntryChange::Unlink { directory, name: name.to_owned() });
         Ok(())
     }
@@ -168,70 +171,90 @@ impl MemoryVolume {
         let inode = self.lookup(from_directory, from_name)?;
         self.directory(to_directory)?;
         self.directory_mut(from_directory)?.current.remove(from_name);
-        self.directory_mut(to_directory)?.current.insert(to_name.to_owned(), inode);
+        if let Some(replaced) = self.directory_mut(to_directory)?.current.insert(to_name.to_owned(), inode) {
+            self.release_space(replaced);
+        }
         let owned = |(directory, name): (u64, &OsStr)| (directory, name.to_owned());
         self.unsynced_changes.push(EntryChange::Rename { from: owned(from), to: owned(to), inode });
         Ok(())
     }
 
-    pub fn read(&self, inode: u64, offset: u64, len: u64) -> Result<Vec<u8>, FsError> {
-        let image = &self.file(inode)?.current;
-        let end = offset.saturating_add(len).min(image.len);
-        let mut out = Vec::with_capacity(usize::try_from(end.saturating_sub(offset)).unwrap_or(0));
-        for (page, range) in page_ranges(offset..end) {
-            match image.pages.get(&page) {
-                Some(bytes) => out.extend_from_slice(&bytes[range]),
-                None => out.resize(out.len() + range.len(), 0),
-            }
-        }
-        Ok(out)
+    pub fn read(&self, inode: u64, offset: u64, len: u64, mode: IoMode) -> Result<Vec<u8>, FsError> {
+        Ok(self.file(inode)?.read(offset, len, mode))
     }
 
-    pub fn write(&mut self, inode: u64, offset: u64, mut data: &[u8]) -> Result<(), FsError> {
-        let file = self.file_mut(inode)?;
-        let end = offset + data.len() as u64;
-        for (page, range) in page_ranges(offset..end) {
-            let (head, rest) = data.split_at(range.len());
-            let bytes = file.current.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE_LEN as usize]));
-            Arc::make_mut(bytes)[range].copy_from_slice(head);
-            file.dirty.insert(page);
-            data = rest;
+    /// Writes as many bytes as there is space for, and returns their number.
+    pub fn write(&mut self, inode: u64, offset: u64, data: &[u8], mode: IoMode) -> Result<usize, FsError> {
+        let free_pages = self.free_pages();
+        match self.change_file(inode, |file| file.write(offset, data, mode, free_pages))? {
+            0 if !data.is_empty() => Err(FsError::NoSpace),
+            written => Ok(written),
         }
-        file.current.len = file.current.len.max(end);
-        Ok(())
     }
 
     pub fn truncate(&mut self, inode: u64, len: u64) -> Result<(), FsError> {
-        let file = self.file_mut(inode)?;
-        let end = file.current.pages.last_key_value().map_or(0, |(page, _)| (page + 1) * PAGE_LEN);
-        file.zero_range(len..end);
-        file.current.len = len;
-        Ok(())
+        self.change_file(inode, |file| file.truncate(len))
     }
 
     /// Punches a hole: whole pages are removed, and partial pages are zeroed.
     pub fn punch_hole(&mut self, inode: u64, range: Range<u64>) -> Result<(), FsError> {
-        let file = self.file_mut(inode)?;
-        let end = file.current.pages.last_key_value().map_or(0, |(page, _)| (page + 1) * PAGE_LEN);
-        file.zero_range(range.start..range.end.min(end));
-        Ok(())
+        self.change_file(inode, |file| file.punch_hole(range))
+    }
+
+    /// Preallocates a byte range without changing the file's length.
+    pub fn allocate(&mut self, inode: u64, range: Range<u64>) -> Result<(), FsError> {
+        let free_pages = self.free_pages();
+        self.change_file(inode, |file| file.try_allocate(range, free_pages))?.then_some(()).ok_or(FsError::NoSpace)
     }
 
     /// Grows the file to `len`, if it is shorter.
-    pub fn allocate(&mut self, inode: u64, len: u64) -> Result<(), FsError> {
-        let file = self.file_mut(inode)?;
-        file.current.len = file.current.len.max(len);
-        file.allocated = file.allocated.max(len);
-        Ok(())
+    pub fn grow_to(&mut self, inode: u64, len: u64) -> Result<(), FsError> {
+        self.file_mut(inode).map(|file| file.grow_to(len))
+    }
+
+    /// Without a filler, the volume appears empty whatever it holds.
+    pub fn free_pages(&self) -> u64 {
+        self.filler.map_or(CAPACITY_PAGES, |filler| filler.free_pages)
+    }
+
+    /// Has another program fill the volume, or delete its files.
+    pub fn set_filler(&mut self, filler: Option<Filler>) {
+        self.filler = filler;
+    }
+
+    /// Counts the files and directories that were ever created.
+    pub fn created_count(&self) -> u64 {
+        self.next_inode - ROOT_INODE - 1
+    }
+
+    /// Returns the path of an inode below the root, or `None` if it has no name.
+    pub fn find_path(&self, inode: u64) -> Option<PathBuf> {
+        if inode == ROOT_INODE {
+            return Some(PathBuf::new());
+        }
+        self.inodes.keys().find_map(|parent| {
+            let (name, _) = self.directory(*parent).ok()?.current.iter().find(|(_, child)| **child == inode)?;
+            Some(self.find_path(*parent)?.join(name))
+        })
     }
 
     /// Models fsync of a file: its data and length become durable, but its directory entry does not.
     pub fn sync_file(&mut self, inode: u64) -> Result<(), FsError> {
-        let file = self.file_mut(inode)?;
-        let dirty = std::mem::take(&mut file.dirty);
-        file.persist_pages(dirty);
-        file.durable.len = file.current.len;
-        Ok(())
+        self.file_mut(inode).map(VolumeFile::sync)
+    }
+
+    /// Models an fsync of a file that fails. No later fsync persists the pages that it drops.
+    pub fn fail_sync(&mut self, inode: u64, rng: &mut impl Rng) -> Result<(), FsError> {
+        self.file_mut(inode).map(|file| file.fail_sync(rng))
+    }
+
+    /// Evicts all clean pages from the page cache, as a lack of memory does.
+    pub fn evict_clean_pages(&mut self) {
+        for inode in self.inodes.values_mut() {
+            if let InodeContent::File(file) = &mut inode.content {
+                file.evict_clean_pages();
+            }
+        }
     }
 
     /// Models fsync of a directory: its entry changes become durable, along with all earlier ones in any directory.
@@ -260,25 +283,40 @@ impl MemoryVolume {
                 after.make_durable(change);
             }
         }
+        // Linux leaves pages dirty for half a minute, so often none has been written back.
+        let has_written_back = rng.random();
         for inode in after.inodes.values_mut() {
             match &mut inode.content {
                 InodeContent::Directory(directory) => directory.current.clone_from(&directory.durable),
                 InodeContent::File(file) => {
-                    let chance = [0.0, 0.5, 1.0][rng.random_range(0..3)];
-                    let mut dirty = std::mem::take(&mut file.dirty);
-                    dirty.retain(|_| rng.random_bool(chance));
-                    file.persist_pages(dirty);
-                    if rng.random() {
-                        file.durable.len = file.current.len;
+                    if has_written_back {
+                        file.write_back_some(rng);
                     }
-                    let len = file.durable.len;
-                    file.durable.pages.retain(|page, _| page * PAGE_LEN < len);
-                    file.current = file.durable.clone();
+                    file.cut_power();
                 }
             }
         }
         after.remove_unreachable_inodes();
         after
+    }
+
+    /// Changes a file, and accounts for the space that this takes or frees.
+    fn change_file<T>(&mut self, inode: u64, change: impl FnOnce(&mut VolumeFile) -> T) -> Result<T, FsError> {
+        let file = self.file_mut(inode)?;
+        let pages_before = file.allocated_pages();
+        let result = change(file);
+        let pages_after = file.allocated_pages();
+        if let Some(filler) = &mut self.filler
+            && (pages_after > pages_before || !filler.is_greedy)
+        {
+            filler.free_pages = filler.free_pages + pages_before - pages_after;
+        }
+        Ok(result)
+    }
+
+    fn release_space(&mut self, inode: u64) {
+        // This fails for a directory, which occupies no space.
+        let _ = self.change_file(inode, VolumeFile::release_space);
     }
 
     fn make_durable(&mut self, change: EntryChange) {
@@ -355,129 +393,6 @@ impl MemoryVolume {
     }
 }
 
-impl VolumeFile {
-    fn zero_range(&mut self, range: Range<u64>) {
-        for (page, inner) in page_ranges(range) {
-            if inner.len() as u64 == PAGE_LEN {
-                if self.current.pages.remove(&page).is_some() {
-                    self.dirty.insert(page);
-                }
-            } else if let Some(bytes) = self.current.pages.get_mut(&page) {
-                Arc::make_mut(bytes)[inner].fill(0);
-                self.dirty.insert(page);
-            }
-        }
-    }
-
-    /// Makes the current contents of these pages durable.
-    fn persist_pages(&mut self, pages: BTreeSet<u64>) {
-        for page in pages {
-            match self.current.pages.get(&page) {
-                Some(bytes) => self.durable.pages.insert(page, bytes.clone()),
-                None => self.durable.pages.remove(&page),
-            };
-        }
-    }
-}
-
-/// Returns the pages that a byte range covers, each with the covered range within the page.
-fn page_ranges(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
-    let start = range.start;
-    let end = range.end;
-    (start / PAGE_LEN..end.div_ceil(PAGE_LEN).max(start / PAGE_LEN)).map(move |page| {
-        let from = start.max(page * PAGE_LEN) - page * PAGE_LEN;
-        let to = end.min((page + 1) * PAGE_LEN) - page * PAGE_LEN;
-        (page, usize::try_from(from).unwrap_or(0)..usize::try_from(to).unwrap_or(0))
-    })
-}
-
 #[cfg(test)]
-mod tests {
-    use rand::SeedableRng;
-    use rand::rngs::StdRng;
-
-    use super::*;
-
-    const NAME: &str = "a";
-
-    fn file(volume: &mut MemoryVolume) -> u64 {
-        volume.create(ROOT_INODE, OsStr::new(NAME), 0o600, false).unwrap()
-    }
-
-    /// Returns every state of the file seen after many random power cuts: its bytes, or `None` if it is gone.
-    fn states_after_power_cuts(volume: &MemoryVolume) -> BTreeSet<Option<Vec<u8>>> {
-        let state_for_seed = |seed| {
-            let after = volume.clone().cut_power(&mut StdRng::seed_from_u64(seed));
-            let inode = after.lookup(ROOT_INODE, OsStr::new(NAME)).ok()?;
-            Some(after.read(inode, 0, u64::MAX).unwrap())
-        };
-        (0..200).map(state_for_seed).collect()
-    }
-
-    #[test]
-    fn synced_data_survives_every_power_cut() {
-        let mut volume = MemoryVolume::default();
-        let inode = file(&mut volume);
-        volume.write(inode, 10, &[7; 9000]).unwrap();
-        volume.sync_file(inode).unwrap();
-        let contents = [vec![0; 10], vec![7; 9000]].concat();
-        assert_eq!(
-            states_after_power_cuts(&volume),
-            BTreeSet::from([None, Some(contents.clone())]),
-            "its name is not synced yet"
-        );
-        volume.sync_directory(ROOT_INODE).unwrap();
-        assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([Some(contents)]));
-    }
-
-    #[test]
-    fn unsynced_pages_survive_or_are_lost_independently() {
-        let mut volume = MemoryVolume::default();
-        let inode = file(&mut volume);
-        volume.sync_directory(ROOT_INODE).unwrap();
-        volume.write(inode, 0, &[7; 2 * PAGE_LEN as usize]).unwrap();
-        let page = |byte| vec![byte; PAGE_LEN as usize];
-        let all = [(0, 0), (0, 7), (7, 0), (7, 7)].map(|(one, two)| Some([page(one), page(two)].concat()));
-        assert_eq!(states_after_power_cuts(&volume), all.into_iter().chain([Some(Vec::new())]).collect());
-    }
-
-    #[test]
-    fn a_rename_is_atomic() {
-        let mut volume = MemoryVolume::default();
-        let old = file(&mut volume);
-        volume.write(old, 0, b"old").unwrap();
-        volume.sync_file(old).unwrap();
-        volume.sync_directory(ROOT_INODE).unwrap();
-        let new = volume.create(ROOT_INODE, OsStr::new("b"), 0o600, false).unwrap();
-        volume.write(new, 0, b"new").unwrap();
-        volume.sync_file(new).unwrap();
-        volume.rename((ROOT_INODE, OsStr::new("b")), (ROOT_INODE, OsStr::new(NAME))).unwrap();
-        let old = Some(b"old".to_vec());
-        let new = Some(b"new".to_vec());
-        assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([old, new.clone()]));
-        volume.sync_directory(ROOT_INODE).unwrap();
-        assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([new]));
-    }
-
-    #[test]
-    fn a_hole_that_was_not_synced_may_be_filled_again() {
-        let mut volume = MemoryVolume::default();
-        let inode = file(&mut volume);
-        volume.write(inode, 0, &[7; PAGE_LEN as usize]).unwrap();
-        volume.sync_file(inode).unwrap();
-        volume.sync_directory(ROOT_INODE).unwrap();
-        volume.punch_hole(inode, 0..PAGE_LEN).unwrap();
-        let page = |byte| Some(vec![byte; PAGE_LEN as usize]);
-        assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([page(0), page(7)]));
-    }
-
-    #[test]
-    fn every_call_fails_after_a_power_cut() {
-        let mut volume = MemoryVolume::default();
-        let inode = file(&mut volume);
-        volume.cut_power(&mut StdRng::seed_from_u64(1));
-        assert_eq!(volume.write(inode, 0, b"x"), Err(FsError::PowerCut));
-        assert_eq!(volume.sync_file(inode), Err(FsError::PowerCut));
-        assert_eq!(volume.lookup(ROOT_INODE, OsStr::new(NAME)), Err(FsError::PowerCut));
-    }
-}
+#[path = "volume_test.rs"]
+mod tests;
