@@ -5,12 +5,14 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
 use cairn_storage_api::cluster::report::METADATA_DIRECTORY_PREFIX;
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
+use cairn_storage_chunk::segment_path;
 use cairn_storage_net::cluster::identity::{self, DirectoryContents};
 
 use super::LocalDisk;
@@ -51,9 +53,10 @@ impl LocalDisk {
             failure: self.classify_metadata_error(reason),
             database_error: self.db.failure_kind(),
         });
+        let causes = store.into_iter().chain(metadata).map(|cause| self.reclassify_if_directory_was_away(cause));
         // Any other failure takes precedence, because it may forbid reopening.
-        match store.into_iter().chain(metadata).min_by_key(|cause| cause.failure.kind == DiskFailureKind::NoDescriptors)
-        {
+        let is_harmless = |kind| matches!(kind, DiskFailureKind::NoDescriptors | DiskFailureKind::Missing);
+        match causes.min_by_key(|cause| is_harmless(cause.failure.kind)) {
             Some(failure) => Err(failure),
             None => {
                 self.check_metadata_volume(MetadataVolume::probe_io)?;
@@ -63,6 +66,19 @@ impl LocalDisk {
                 Ok(())
             }
         }
+    }
+
+    /// Counts a failure to find a path as a missing disk if the directories are back, so that the disk is reopened.
+    fn reclassify_if_directory_was_away(&self, mut cause: ClassifiedFailure) -> ClassifiedFailure {
+        if cause.failure.kind == DiskFailureKind::Unknown
+            && !cause.database_error.is_damage()
+            && DatabaseErrorKind::from_status(&cause.failure.why) == DatabaseErrorKind::MissingPath
+            && segment_path(self.path(), 0).parent().is_some_and(Path::is_dir)
+            && self.db.database().path().is_dir()
+        {
+            cause.failure.kind = DiskFailureKind::Missing;
+        }
+        cause
     }
 
     /// Returns the failure of the chunk store, if it has failed.
