@@ -9,6 +9,7 @@ mod faults;
 pub mod file;
 mod load;
 pub mod mount;
+mod narrow_windows;
 mod plan;
 pub mod spindle;
 pub mod volume;

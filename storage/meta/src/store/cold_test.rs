@@ -30,6 +30,7 @@ fn flush(rig: &GroupRig) {
     for cf in MetaCf::ALL {
         let family = cf_handle(&rig.store.db, cf).unwrap();
         // A compaction would replace the blocks that a prefetch has cached.
+        #[expect(clippy::disallowed_methods, reason = "no write fails in this test")]
         rig.store.db.set_options_cf(&family, &[("disable_auto_compactions", "true")]).unwrap();
         rig.store.db.flush_cf(&family).unwrap();
     }

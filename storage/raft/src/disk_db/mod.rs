@@ -22,6 +22,7 @@ pub(crate) mod keys;
 mod log_format;
 #[cfg(test)]
 mod opening_test;
+mod option_changes;
 mod recovery_floor;
 pub(crate) mod salvage;
 pub(crate) mod snapshot_space;
@@ -301,11 +302,10 @@ impl DiskDb {
 
     /// Applies [`DiskDb::is_compaction_enabled`] to one column family, unless it is damaged. Blocks the thread.
     pub(crate) fn apply_compaction_setting(&self, name: &str) {
-        let Ok(family) = self.column_family(name) else { return };
         // Read the setting under the lock, so that the last caller applies the latest value.
         let _switching = self.compaction_switch_lock.lock();
         let disabled = if self.is_compaction_enabled() && !self.is_family_damaged(name) { "false" } else { "true" };
-        if let Err(error) = self.db.set_options_cf(&family, &[("disable_auto_compactions", disabled)]) {
+        if let Err(error) = self.set_family_options(name, &[("disable_auto_compactions", disabled)]) {
             tracing::warn!(disk = %self.disk, name, %error, "failed to enable or disable metadata compactions");
         }
     }

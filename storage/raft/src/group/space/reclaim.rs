@@ -394,11 +394,10 @@ impl ReclaimPass<'_> {
     }
 
     fn set_options(&self, family_name: &str, options: &[(&str, &str)]) -> bool {
-        let Ok(family) = self.db.column_family(family_name) else { return false };
-        let warn = |error: &rocksdb::Error| {
+        let warn = |error: &std::io::Error| {
             tracing::warn!(disk = %self.db.disk(), name = family_name, %error, "failed to set RocksDB's blob options");
         };
-        self.db.database().set_options_cf(&family, options).inspect_err(warn).is_ok()
+        self.db.set_family_options(family_name, options).inspect_err(warn).is_ok()
     }
 }
 
