@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage::durable;
-use cairn_storage::raft::{DiskDb, DiskDbOptions};
+use cairn_storage::raft::{DatabaseErrorKind, DiskDb, DiskDbOptions};
 use cairn_storage::types::DiskId;
 use rocksdb::{Cache, WriteBufferManager};
 
@@ -60,6 +60,34 @@ fn the_metadata_reopens_if_its_options_change_after_any_fsync_of_a_flush_has_fai
         cases.into_iter().filter_map(|case| case.join().expect("the case passes")).collect()
     });
     assert!(failed_files.iter().any(|file| file.to_string_lossy().contains("MANIFEST")), "{failed_files:?}");
+}
+
+#[test]
+fn a_failed_log_counts_as_full_until_the_writer_that_knows_the_cause_reports_another() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let Some(mounted) = MountedVolume::mount(MemoryVolume::default(), directory.path()) else {
+        eprintln!("skipped: file systems cannot be mounted here");
+        return;
+    };
+    for (error, cause) in [(FsError::NoSpace, "no space left"), (FsError::Io, "Input/output error")] {
+        let db = open_metadata(&directory.path().join(format!("{error:?}")));
+        let report = |error: rocksdb::Error| {
+            db.mark_failed_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
+            db.watch_failure().borrow().clone().expect("a failure")
+        };
+        db.database().put(b"key", b"value").expect("a write");
+        let failure = IoFailure { operation: IoOperation::Write, error, after_calls: 0, repeats: true };
+        mounted.faults().set_failure(Some(failure));
+        let first = db.database().flush_wal(false).expect_err("the write fails");
+        let second = db.database().flush_wal(false).expect_err("the log has failed");
+        mounted.faults().set_failure(None);
+
+        let reason = report(second);
+        assert!(reason.contains("no space left"), "{reason}");
+        let reason = report(first);
+        assert!(reason.contains(cause), "{reason}");
+    }
+    mounted.unmount();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -65,6 +65,11 @@ const MAX_BATCH_BYTES: usize = 16 << 20;
 /// copy.
 const MAX_SCRATCH_BYTES: usize = 256 << 10;
 
+/// Whether RocksDB reports only that an earlier write or fsync of its log has failed, which another thread has run.
+fn hides_cause(why: &str) -> bool {
+    why.contains("Seen error. Skip writing buffer") || why.contains("Writer has previous error")
+}
+
 #[derive(Default)]
 struct RaftWriteQueue {
     requests: Vec<RaftWriteRequest>,
@@ -218,11 +223,18 @@ impl RaftLogWriter {
         self.mark_failed_with_kind(DatabaseErrorKind::Other, why);
     }
 
+    /// Records the first failure. If that does not name its cause, the disk counts as full, so that it is reopened,
+    /// unless the thread whose write has failed then reports an error of the device.
     pub(crate) fn mark_failed_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
         let is_first = self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
             self.failure_kind.get_or_init(|| kind);
-            failure.get_or_insert_with(|| why.into());
+            match failure {
+                None if hides_cause(why) => *failure = Some(format!("{why} (probably no space left)").into()),
+                None => *failure = Some(why.into()),
+                Some(first) if hides_cause(first) && kind == DatabaseErrorKind::DeviceError => *first = why.into(),
+                Some(_) => {}
+            }
             is_first
         });
         if is_first {
