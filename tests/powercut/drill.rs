@@ -222,13 +222,15 @@ impl<'a> Round<'a> {
         }
         let disks_up = self.load.disks_up();
         process.has_served |= disks_up.is_some_and(|count| count > 0);
+        // A server whose disks fail during its start reports them only in its log.
+        let is_stuck_starting = !process.has_served && process.started_at.elapsed() >= OPTIONAL_WAIT;
         let has_io_errors = |fault: &Fault| matches!(fault, Fault::Failure(IoFailure { error: FsError::Io, .. }));
         if process.has_exited {
             if process.started_at.elapsed() >= RESPAWN_INTERVAL {
                 self.start_server();
             }
         } else if process.has_met_io_error
-            && disks_up.is_some_and(|count| count < self.server.disks().len())
+            && disks_up.map_or(is_stuck_starting, |count| count < self.server.disks().len())
             && !self.active_faults.iter().any(has_io_errors)
         {
             self.stop_server(StopMethod::Terminate).await;
