@@ -5,9 +5,8 @@
 //! **Durability.** Votes and log entries go through the disk's [`RaftLogWriter`] and are fsynced before they are acknowledged.
 //! State machine writes are not fsynced, because they can be replayed from the log entries. They may even precede those
 //! entries in the write-ahead log, since a majority can commit an entry without this disk; see `sole_voter`.
-//! A crash truncates the write-ahead log at a single point, so a purge of log entries never
-//! survives without the earlier state writes that made it safe. All that an opening recovers is durable before it returns
-//! ([`database_opening`]).
+//! A crash truncates the write-ahead log at a single point, so a purge of log entries never survives without the earlier
+//! state writes that made it safe. All that an opening recovers is durable before it returns ([`database_opening`]).
 //!
 //! Two checks detect the loss of acknowledged writes between starts. First, each batch of the writer records the
 //! replica's last log id, which must match the last entry found (`log_store`). Second, the fsynced sequence number

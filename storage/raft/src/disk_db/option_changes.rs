@@ -7,7 +7,7 @@
 use std::io;
 
 use cairn_storage_base::database_error::DatabaseErrorKind;
-use rocksdb::WriteBatch;
+use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
 use super::DiskDb;
 
@@ -26,9 +26,15 @@ impl DiskDb {
 
     /// Fails the disk if RocksDB refuses writes, as it does after any error of the MANIFEST.
     fn fail_if_stopped(&self) -> io::Result<()> {
-        self.db.write(WriteBatch::default()).map_err(|error| {
-            self.mark_failed_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
-            io::Error::other(error)
-        })
+        // A write stall may end only through the very change that is being made, so do not wait for its end.
+        let mut options = WriteOptions::default();
+        options.set_no_slowdown(true);
+        match self.db.write_opt(WriteBatch::default(), &options) {
+            Err(error) if error.kind() != ErrorKind::Incomplete => {
+                self.mark_failed_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
+                Err(io::Error::other(error))
+            }
+            _ => Ok(()),
+        }
     }
 }
