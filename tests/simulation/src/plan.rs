@@ -241,15 +241,18 @@ impl SimulationPlan {
         }
     }
 
+    pub fn has_fault(&self, matches: impl Fn(SimFault) -> bool) -> bool {
+        self.faults.iter().copied().chain(self.hour_long_fault.map(|fault| fault.kind)).any(matches)
+    }
+
     /// Returns for how long the chunks of a deleted object must stay.
     pub fn min_grace(&self) -> Duration {
         // A clock that jumps ahead shortens the grace time, and a full disk starts early collection.
         let grace = GcGrace(GcGrace::FLOOR.0.min(self.grace.as_millis() as u64));
         let min_grace = Duration::from_millis(grace.manifest_grace_ms() + grace.chunk_grace_ms());
-        let kinds = || self.faults.iter().copied().chain(self.hour_long_fault.map(|fault| fault.kind));
-        if self.collects_early || kinds().any(SimFault::steps_clock) {
+        if self.collects_early || self.has_fault(SimFault::steps_clock) {
             Duration::ZERO
-        } else if self.fills_disks || kinds().any(|kind| kind == SimFault::FullDisk) {
+        } else if self.fills_disks || self.has_fault(|kind| kind == SimFault::FullDisk) {
             min_grace.min(MIN_EARLY_GRACE)
         } else {
             min_grace

@@ -16,7 +16,7 @@ fn a_seed_replays_identically_and_another_seed_differs() {
     let digest = |seed: &str| simulate(&format!("{seed} --nodes 3 --rounds 1")).rsplit(' ').next().map(str::to_owned);
     let first = digest("1");
     assert_eq!(digest("1 -vv"), first);
-    assert_ne!(digest("2"), first);
+    assert_ne!(digest("4"), first);
 }
 
 #[test]

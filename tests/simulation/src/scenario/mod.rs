@@ -259,7 +259,9 @@ async fn delete_everything(cluster: &'static SimCluster) {
     // A disk that has missed a hint finds the garbage in its next full scan, within seven grace times.
     let wait = if plan.collects_early { Duration::ZERO } else { grace * 10 };
     let deleted_at = now();
-    let limit = wait + Duration::from_secs(300);
+    // A group's time stands still until a clock that went back by up to six minutes has caught up.
+    let standstill = Duration::from_secs(if plan.has_fault(SimFault::steps_clock) { 360 } else { 0 });
+    let limit = wait + standstill + Duration::from_secs(300);
     while let Some(leftover) = pieces::find_any_piece_on(&cluster.disks()) {
         if now() - deleted_at > limit {
             fail!("garbage: after {limit:?}, {leftover}");
