@@ -29,7 +29,7 @@ async fn a_power_cut_after_two_faults_loses_nothing_that_was_acknowledged() {
         eprintln!("skipped: file systems cannot be mounted here");
         return;
     }
-    let first_seed = env_number("CAIRN_FAULT_SEED").unwrap_or(32);
+    let first_seed = env_number("CAIRN_FAULT_SEED").unwrap_or(31);
     let rounds = env_number("CAIRN_POWER_CUTS").unwrap_or(default_or_full(3, 200));
     let series_len = default_or_full(1, 5);
     let all_series = (0..rounds.div_ceil(series_len)).map(|index| async move {
