@@ -103,18 +103,26 @@ fn time_file_path(node: &NodeProcess) -> PathBuf {
     node.directory.with_extension("clock")
 }
 
+/// Like [`environment_for_file`], but without a cache, so that all processes step at the same moment.
+fn environment_for_shared_file(file: &Path) -> Vec<(String, PathBuf)> {
+    let mut environment = environment_for_file(file);
+    environment.push(("FAKETIME_NO_CACHE".to_owned(), "1".into()));
+    environment
+}
+
 /// Starts nodes and a gateway whose wall clocks all follow the returned file.
 async fn start_cluster_with_one_clock(nodes: usize) -> (TestCluster, PathBuf) {
     let mut cluster = TestCluster::without_nodes(&[]);
     let time_file = cluster.directory.path().join("clock");
-    cluster.prepare_node = |node| node.environment = environment_for_file(&node.directory.with_file_name("clock"));
+    cluster.prepare_node =
+        |node| node.environment = environment_for_shared_file(&node.directory.with_file_name("clock"));
     for _ in 0..nodes {
         cluster.add_node().await;
     }
     let gateway = cairn_command()
         .args(["gateway", "--listen", &format!("127.0.0.1:{}", cluster.s3_port)])
         .args(["--join", &cluster.addresses().join(",")])
-        .envs(environment_for_file(&time_file))
+        .envs(environment_for_shared_file(&time_file))
         .stdout(Stdio::null())
         .stderr(open_log_file(&cluster.directory.path().join("gateway.log")))
         .spawn();
