@@ -42,6 +42,10 @@ pub fn prepare(directory: &Path, reserve: u64) -> io::Result<String> {
     }
     let volume = directory.ancestors().find(|path| path.exists()).unwrap_or(directory);
     if ballast::needs_frugal_opening(volume, reserve) {
+        if is_open_in_this_process(directory) {
+            // An instance that was abandoned during a hang could append to a log after the rewrite, and then close.
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, "the database is still being closed"));
+        }
         for log in logs {
             rewrite_in_place(&log, ballast::free_bytes(volume)?).map_err(|error| {
                 io::Error::new(error.kind(), format!("failed to rewrite {}: {error}", log.display()))
@@ -50,6 +54,13 @@ pub fn prepare(directory: &Path, reserve: u64) -> io::Result<String> {
         options += FRUGAL_OPTIONS;
     }
     Ok(options)
+}
+
+/// Whether RocksDB has the database's lock file open. Probing the lock itself would release it.
+fn is_open_in_this_process(directory: &Path) -> bool {
+    let Ok(lock) = directory.join("LOCK").canonicalize() else { return false };
+    let mut descriptors = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    descriptors.any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|target| target == lock))
 }
 
 /// Lists the write-ahead logs in a database's directory, oldest first. Blocks the thread.
@@ -122,6 +133,15 @@ mod tests {
     fn without_space_for_a_copy_the_pieces_on_the_device_are_not_written() {
         let directory = tempfile::tempdir().unwrap();
         assert!(!is_log_written_by(directory.path(), |log| rewrite_in_place(log, OPENING_BYTES).unwrap()));
+    }
+
+    #[test]
+    fn the_logs_of_a_database_that_is_still_open_are_not_taken_for_final() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = File::create(directory.path().join("LOCK")).unwrap();
+        assert_eq!(prepare(directory.path(), UNMET_RESERVE).unwrap_err().kind(), io::ErrorKind::ResourceBusy);
+        drop(lock);
+        prepare(directory.path(), UNMET_RESERVE).unwrap();
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     options.set_track_and_verify_wals_in_manifest(true);
     // Only with this option is an error of the write-ahead log final. Otherwise RocksDB recovers from a lack of space by
     // itself: it retries the fsync and flushes one family after another, and does not open after a crash between two.
-    // Each writer must call `flush_wal`, or its last writes do not survive a kill.
+    // An unsynced write survives a kill only after `flush_wal`.
     options.set_manual_wal_flush(true);
     options.set_max_total_wal_size(clamped_fraction(reserve, 4, 8 << 20..=256 << 20));
     // Write table and blob files to the disk as they grow, not in one burst that the log's fsyncs would queue behind.

@@ -1,7 +1,7 @@
 //! Group commit for a disk's Raft logs and votes. One thread collects the writes of all replicas on the disk, writes
 //! them as one batch, fsyncs once, and notifies each caller. The higher the load, the more writes share an fsync.
 //!
-//! A failed fsync is never retried, because the kernel may have dropped the pages. It fails the disk permanently.
+//! A failed fsync is never retried, because the kernel may have dropped the pages. It fails the database until it is reopened.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
