@@ -130,7 +130,7 @@ enum LeaseFault {
     Pause,
     /// Terminates the leader, which transfers leadership.
     Transfer,
-    /// Partitions one follower, which seeks an election, and restarts the other, which forgets its lease promise.
+    /// Partitions one follower, which seeks an election, and restarts the other, which must keep its lease promise.
     Restart,
 }
 

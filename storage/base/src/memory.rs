@@ -19,6 +19,7 @@
 //! | `PeerChunkBudget` (net) | Chunks to and from peers | `PeerChunks` | Slow peers yield; wait; busy |
 //! | `RpcLaneBudget` (net) | RPC bodies of one kind | A constant per kind, scaled | Wait; busy |
 //! | `PipelinedAppendBudget` (raft) | Pipelined appends | 32 MiB scaled, each way | Sent later, or again |
+//! | `MAX_UNAPPLIED_BYTES` (raft) | A follower's committed entries, until applied | 16 MiB scaled, each | Sent again |
 //! | `NodeRepairBudget` (repair) | A node's repair transfers | 256 MiB scaled | Repair waits |
 //! | `RepairTaskBudget` (repair) | One task's transfers | Up to half the node's, by latency | The task waits |
 //! | `DatabaseCacheBudget` (node) | RocksDB's blocks, memtables | `BlockCache`, `WriteBuffers` | Eviction; flush |

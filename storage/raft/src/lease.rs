@@ -12,6 +12,7 @@
 //! voters confirmed that round. That voter did not vote while the lease was in use:
 //!
 //! 1. After an append, a follower rejects votes for `election_max_ms`, and waits even longer before it campaigns.
+//!    It excepts only that same leader, which surrenders before it campaigns again (case 3).
 //!    `LocalReplicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
 //!    triggers an election only in case 7, and with a pre-vote, which honors that guarantee.
 //! 2. A follower that restarts renews that guarantee. A leader that restarts has lost its leader lease, but waits for

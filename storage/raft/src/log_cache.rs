@@ -207,6 +207,15 @@ impl LogSizeTracker {
         self.marks.clear();
     }
 
+    /// Returns the size of the entries from index `first` to `last`, to within [`MARK_BYTES`].
+    pub(crate) fn bytes_between(&self, first: u64, last: u64) -> u64 {
+        let added_before = |index| {
+            let marks_before = self.marks.partition_point(|mark| mark.index < index);
+            marks_before.checked_sub(1).map_or(self.removed, |at| self.marks[at].added)
+        };
+        added_before(last + 1).saturating_sub(added_before(first))
+    }
+
     /// Returns the highest marked index, up to `max_index`, through which a purge would leave at least `keep_bytes` bytes.
     pub(crate) fn highest_purgeable_index(&self, keep_bytes: u64, max_index: u64) -> Option<u64> {
         self.marks

@@ -204,6 +204,12 @@ impl RaftLogStore {
         self.shared.state.lock().size.bytes()
     }
 
+    /// Bytes of the committed entries from `index` on, to within a mebibyte.
+    pub(crate) fn committed_bytes_from(&self, index: u64) -> u64 {
+        let state = self.shared.state.lock();
+        state.committed.map_or(0, |committed| state.size.bytes_between(index, committed.index()))
+    }
+
     /// Returns the last index to purge so that the log shrinks to no less than half of its size and entry limits, or
     /// `None` if no purge is due.
     pub(crate) fn index_due_for_purge(&self, settings: &RaftSettings) -> Option<u64> {
@@ -383,7 +389,7 @@ impl RaftLogReader<RaftTypes> for RaftLogStore {
         Ok(entries)
     }
 
-    /// Reads in batches of bounded size, because a replica that was offline may have many entries to apply.
+    /// Reads in batches of bounded size, for `cairn recover`, which scans the whole log. openraft collects the stream.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use cairn_storage_api::client::MetaService;
 use cairn_storage_base::types::ReplicaId;
 use tokio::time::sleep;
 
+use super::replica::MAX_UNAPPLIED_BYTES;
 use crate::ReplicaOrigin;
 use crate::testing::*;
 
@@ -63,5 +65,24 @@ async fn a_follower_that_still_hangs_does_not_keep_its_leaders_disk_open() {
     process.start_replica(leader, ReplicaOrigin::Existing).await;
     process.submit_operation(2).await;
     process.dbs[&hung].writer().set_hung(false);
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_cannot_apply_accepts_a_bounded_backlog_and_catches_up_later() {
+    const COMMAND_BYTES: usize = 512 << 10;
+    let process = RaftTestProcess::with_group(&[1, 2, 3], test_settings()).await;
+    process.submit_operation(0).await;
+    let slow = process.leader().unwrap() % 3 + 1;
+    let gate = process.replicas.registry.find_replica(GROUP, ReplicaId(slow)).unwrap().apply_gate.clone();
+    gate.pause_for_export(1, 0, Duration::from_secs(3600)).unwrap();
+    let commands = (2 * MAX_UNAPPLIED_BYTES / COMMAND_BYTES) as u64;
+    for number in 1..=commands {
+        process.replicas.command(GROUP, envelope(number, COMMAND_BYTES)).await.unwrap().unwrap();
+    }
+    let accepted_bytes = process.status(slow).log_bytes as usize;
+    assert!(accepted_bytes < MAX_UNAPPLIED_BYTES * 7 / 4, "{accepted_bytes}");
+    gate.resume(None);
+    process.wait_until("all commands", |process| process.operation_count_on(slow) == commands + 1).await;
     process.replicas.shutdown().await;
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, StoreError};
+use cairn_storage_base::memory;
 use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -34,6 +35,10 @@ use crate::store::StateMachineStore;
 
 /// How long to wait for a replica to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
+
+/// A follower refuses further entries while more than this many bytes of committed ones wait to be applied, because
+/// openraft reads all of those into memory at once. A leader is limited by its entries in flight.
+pub(super) const MAX_UNAPPLIED_BYTES: usize = 16 << 20;
 
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
@@ -96,6 +101,9 @@ impl Replica {
     /// Handles an append or a heartbeat.
     pub(crate) async fn handle_append(&self, request: AppendEntriesRequest<RaftTypes>) -> io::Result<AppendResult> {
         self.check_space_for_append(&request).inspect_err(|_| self.shortage.record_full_disk())?;
+        if !request.entries.is_empty() && self.is_apply_backlogged() {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "earlier entries are still being applied"));
+        }
         self.admit_catch_up_bytes(&request)?;
         let reply = self.until_stopped(self.raft.append_entries(request)).await?;
         if reply.is_ok() {
@@ -103,6 +111,11 @@ impl Replica {
             self.shortage.resolve_if_no_recent_shortage();
         }
         Ok(reply)
+    }
+
+    fn is_apply_backlogged(&self) -> bool {
+        let next_apply_index = *self.next_apply_index.borrow();
+        self.log.committed_bytes_from(next_apply_index) > memory::scale_to_budget(MAX_UNAPPLIED_BYTES, 4 << 20) as u64
     }
 
     /// Returns the term in which this replica leads, if it was elected since it was started and knows of no later

@@ -3,8 +3,10 @@
 use std::time::Instant;
 
 use cairn_storage_base::lease::KEY_LEASE_DURATION;
+use openraft::raft::VoteRequest;
 
 use super::*;
+use crate::consensus::Vote;
 use crate::lease::MAX_CLOCK_DRIFT;
 use crate::testing::*;
 use crate::{RaftSettings, ReplicaOrigin};
@@ -52,7 +54,13 @@ async fn a_group_within_one_process_does_not_wait_for_an_election_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_without_the_remaining_voter_keeps_waiting() {
     let process = restarted_process(&[1, 2, 3], &[1, 2]).await;
-    assert!(!is_whole_restarted_group(&process.replicas.registry.group_replicas(GROUP)).await);
+    let replicas = process.replicas.registry.group_replicas(GROUP);
+    assert!(!is_whole_restarted_group(&replicas).await);
+    process.replicas.elect_local_groups().await;
+    let is_follower = |replica: &&Arc<Replica>| replica.log.vote().unwrap().leader_id.node_id != replica.id;
+    let follower = replicas.iter().find(is_follower).unwrap();
+    let request = VoteRequest::new(Vote::new(1000, ReplicaId(9)), follower.log.last_log_id());
+    assert!(!follower.raft.vote(request).await.unwrap().vote_granted, "its promise outlasts the restart");
     process.replicas.shutdown().await;
 }
 
