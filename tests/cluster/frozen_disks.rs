@@ -27,7 +27,7 @@ async fn assert_recovers_from_long_freeze(frozen_nodes: usize) {
     let Some(disks) = disks.collect::<Option<Vec<_>>>() else {
         return eprintln!("skipped: a file system of its own cannot be mounted here");
     };
-    let cluster = TestCluster::start_in(disks.iter().map(|disk| disk.path.clone()).collect(), &[]).await;
+    let mut cluster = TestCluster::start_in(disks.iter().map(|disk| disk.path.clone()).collect(), &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket(BUCKET).await;
     let acknowledged = Mutex::new(Vec::new());
@@ -47,6 +47,11 @@ async fn assert_recovers_from_long_freeze(frozen_nodes: usize) {
     let freeze_and_thaw = async {
         wait_for_writes().await;
         let frozen: Vec<_> = disks.iter().take(frozen_nodes).map(FrozenFileSystem::freeze).collect();
+        if frozen_nodes < NODES {
+            // A healthy node hands over its groups, so that the frozen replicas block while they save their votes.
+            cluster.terminate(NODES - 1).await;
+            cluster.restart(NODES - 1);
+        }
         tokio::time::sleep(FREEZE_TIME).await;
         drop(frozen);
         eventually("every disk is back", RECOVERY_TIMEOUT, async || cluster.count_disks_up().await == NODES).await;
