@@ -1,9 +1,10 @@
 //! Background work and commands leave clients the space that they need, and data moves away from full disks.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -223,12 +224,31 @@ async fn retry_delete_until_reopened(server: &TestServer, key: &str) {
     .await;
 }
 
+/// Waits until a database has table files, and has stopped replacing them.
+async fn wait_until_flushed(database: &Path) {
+    let list_tables = || -> BTreeSet<PathBuf> {
+        let files = fs::read_dir(database).expect("the database").map(|file| file.expect("a file").path());
+        files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
+    };
+    eventually("the metadata is flushed and compacted", TIMEOUT, async || {
+        let before = list_tables();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        !before.is_empty() && list_tables() == before
+    })
+    .await;
+}
+
 /// Makes a flush fail for lack of space, and fills the disk with the first two fillers.
 async fn fail_a_flush_and_fill(server: &TestServer, volume: &LoopDisk, fillers: &[PathBuf]) {
-    // The next table files have no space, as if another program had taken it during the flush.
-    let tables = (1..100).map(|number| volume.path.join(format!("disk/meta/db/{number:06}.sst")));
-    let links: Vec<_> = tables.filter(|table| symlink("/dev/full", table).is_ok()).collect();
+    // The server turns its compactions off now, and RocksDB then deletes unknown files, as it would the links below.
+    let database = volume.path.join("disk/meta/db");
     fill_free_space(&fillers[0], 24 << 20);
+    wait_until_flushed(&database).await;
+
+    // The next table files have no space, as if another program had taken it during the flush.
+    let tables = (1..200).map(|number| database.join(format!("{number:06}.sst")));
+    let links: Vec<_> = tables.filter(|table| symlink("/dev/full", table).is_ok()).collect();
+    server.s3().delete(BUCKET, "absent").await;
     eventually("a flush fails", TIMEOUT, async || has_failed_to_flush(server)).await;
     server.send_signal(Signal::STOP);
     for link in links.iter().filter(|link| link.is_symlink()) {
