@@ -34,9 +34,7 @@ use crate::wire::beat::{DeltaHeartbeat, HeartbeatDiskCounters, NodeSummary};
 use crate::wire::map_delta::MapFreshness;
 use crate::wire::quic::ResetOnDrop;
 use crate::wire::tls::{ClusterCa, ClusterTlsConfig};
-use crate::wire::{
-    DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, RpcSigner, RpcVerifier, StaleContextError,
-};
+use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcAuthError, RpcContext, RpcSigner, StaleContextError};
 
 impl AddressClaim {
     #[deprecated(note = "renamed to `from_view`")]
@@ -559,18 +557,5 @@ impl RpcSigner {
         now: UnixMillis,
     ) {
         self.add_signature_headers(headers, method, target, body, context, now);
-    }
-}
-
-impl RpcVerifier {
-    #[deprecated(note = "renamed to `verify_headers_and_reject_replay`")]
-    pub fn verify(
-        &self,
-        headers: &HeaderMap,
-        method: &Method,
-        target: &str,
-        now: UnixMillis,
-    ) -> Result<SignedClaims, RpcAuthError> {
-        self.verify_headers_and_reject_replay(headers, method, target, now)
     }
 }

@@ -332,8 +332,12 @@ pub fn wire_proof(data: &[u8]) -> bool {
     let mut headers = HeaderMap::new();
     RpcSigner::new(&secret, [7; 16]).add_signature_headers(&mut headers, &method, target, body, &context, NOW_MS);
     let verify = |method: &Method, target: &str, headers: &HeaderMap, now: u64| {
-        let claims = RpcVerifier::with_challenge(&secret, [7; 16])
-            .verify_headers_and_reject_replay(headers, method, target, now)?;
+        let claims = RpcVerifier::with_challenge(&secret, [7; 16]).verify_headers_and_reject_replay(
+            headers,
+            method,
+            target,
+            || now,
+        )?;
         claims.check_body(body).map(|()| claims.context)
     };
     assert_eq!(verify(&method, target, &headers, NOW_MS + 1), Ok(context));

@@ -182,7 +182,7 @@ fn authenticate(state: &super::RpcServerState, request: &Request) -> Result<Sign
 
 pub(super) fn authenticate_with(verifier: &RpcVerifier, request: &Request) -> Result<SignedClaims, RpcAuthError> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-    let result = verifier.verify_headers_and_reject_replay(request.headers(), request.method(), target, now_ms());
+    let result = verifier.verify_headers_and_reject_replay(request.headers(), request.method(), target, now_ms);
     match (&result, request.extensions().get::<ConnectionPeer>()) {
         (Ok(_), Some(peer)) => peer.mark_authenticated(),
         // A caller fetches the challenge only when it connects.

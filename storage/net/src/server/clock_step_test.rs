@@ -20,7 +20,7 @@ fn verify_with_fast_clock(verifier: &RpcVerifier, secret: &ClusterSecret) {
     let mut headers = HeaderMap::new();
     let signer = RpcSigner::new(secret, verifier.challenge());
     signer.add_signature_headers(&mut headers, &Method::GET, "/", SignedBody::Chunk, &RpcContext::default(), now);
-    verifier.verify_headers_and_reject_replay(&headers, &Method::GET, "/", now).unwrap();
+    verifier.verify_headers_and_reject_replay(&headers, &Method::GET, "/", || now).unwrap();
 }
 
 #[tokio::test]

@@ -172,7 +172,7 @@ impl RpcVerifier {
     }
 
     /// Verifies the signature headers before the body is read. The caller must then check the body with
-    /// [`SignedClaims::check_body`].
+    /// [`SignedClaims::check_body`]. `clock` returns the time.
     ///
     /// # Errors
     /// See [`RpcAuthError`].
@@ -181,7 +181,7 @@ impl RpcVerifier {
         headers: &HeaderMap,
         method: &Method,
         target: &str,
-        now: UnixMillis,
+        clock: impl Fn() -> UnixMillis,
     ) -> Result<SignedClaims, RpcAuthError> {
         let header_text = |signature_prefix: HeaderName| {
             headers.get(signature_prefix).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Missing)
@@ -197,7 +197,7 @@ impl RpcVerifier {
         hex::decode_to_slice(header_text(SIGNATURE_HEADER)?, &mut signature).map_err(|_| RpcAuthError::Missing)?;
         let expected = compute_signature(&self.key, method, target, [challenge_text, time, nonce, body, context]);
         let time: UnixMillis = time.parse().map_err(|_| RpcAuthError::Missing)?;
-        if now.abs_diff(time) > MAX_CLOCK_SKEW_MS {
+        if clock().abs_diff(time) > MAX_CLOCK_SKEW_MS {
             return Err(RpcAuthError::Skewed);
         }
         if !bool::from(expected.ct_eq(&signature)) {
@@ -209,7 +209,9 @@ impl RpcVerifier {
         };
         let mut signature_prefix = [0; 8];
         signature_prefix.copy_from_slice(&expected[..8]);
-        match self.replays.lock().admit(challenge, u64::from_le_bytes(signature_prefix), time, now) {
+        // Read the clock under the lock: the earlier reading of a paused thread would look like a step back.
+        let mut replays = self.replays.lock();
+        match replays.admit(challenge, u64::from_le_bytes(signature_prefix), time, clock()) {
             ReplayVerdict::New => Ok(claims),
             ReplayVerdict::Replayed => Err(RpcAuthError::Replayed),
             ReplayVerdict::OtherChallenge => Err(RpcAuthError::OtherRun),
@@ -220,6 +222,8 @@ impl RpcVerifier {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     const NOW: UnixMillis = 1_700_000_000_000;
@@ -236,7 +240,7 @@ mod tests {
         now: u64,
     ) -> Result<(), RpcAuthError> {
         verifier
-            .verify_headers_and_reject_replay(headers, &Method::POST, target, now)?
+            .verify_headers_and_reject_replay(headers, &Method::POST, target, || now)?
             .check_body(SignedBody::Small(body))
     }
 
@@ -266,6 +270,23 @@ mod tests {
     }
 
     #[test]
+    fn a_paused_thread_is_not_taken_for_a_clock_that_was_set_back() {
+        let verifier = verifier();
+        let [paused, overtaking] = [(); 2].map(|()| signed_headers("a secret of the cluster", b"body"));
+        let now = Cell::new(NOW - MAX_CLOCK_SKEW_MS);
+        // The thread pauses just after its first reading, and another request is verified meanwhile.
+        let clock = || {
+            let reading = now.replace(NOW + MAX_CLOCK_SKEW_MS);
+            if reading != now.get() {
+                verify_headers_and_body(&verifier, &overtaking, "/v1/raft?x=1", b"body", now.get()).unwrap();
+            }
+            reading
+        };
+        verifier.verify_headers_and_reject_replay(&paused, &Method::POST, "/v1/raft?x=1", clock).unwrap();
+        assert_eq!(verifier.challenge(), [7; 16]);
+    }
+
+    #[test]
     fn another_secret_target_body_or_time_is_refused() {
         let verifier = verifier();
         let headers = signed_headers("a secret of the cluster", b"body");
@@ -278,7 +299,7 @@ mod tests {
             Err(RpcAuthError::Wrong)
         );
         let claims = RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16]);
-        let claims = claims.verify_headers_and_reject_replay(&headers, &Method::POST, "/v1/raft?x=1", NOW).unwrap();
+        let claims = claims.verify_headers_and_reject_replay(&headers, &Method::POST, "/v1/raft?x=1", || NOW).unwrap();
         assert_eq!(claims.check_body(SignedBody::Chunk), Err(RpcAuthError::Wrong));
         let later = NOW + MAX_CLOCK_SKEW_MS + 1;
         assert_eq!(

@@ -17,8 +17,8 @@ use cairn_storage_base::types::UnixMillis;
 
 /// Maximum clock skew between sender and receiver, including transit time, in milliseconds.
 pub const MAX_CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
-/// Threads read the clock before they take their turn, so it may seem to go back by this many milliseconds.
-const CLOCK_JITTER_MS: u64 = 1000;
+/// A step back of up to this many milliseconds is waited out, because a new challenge makes every caller reconnect.
+const TOLERATED_STEP_MS: u64 = 1000;
 /// Capacity of each of the two generations of remembered requests. An entry takes about 16 bytes.
 const GENERATION_CAPACITY: usize = 512 << 10;
 
@@ -71,7 +71,8 @@ impl ReplayGuard {
         self.challenge
     }
 
-    /// Decides whether a request is new, and remembers it if so. `signed_ms` is within [`MAX_CLOCK_SKEW_MS`] of `now`.
+    /// Decides whether a request is new, and remembers it if so. The caller has checked `signed_ms` against
+    /// [`MAX_CLOCK_SKEW_MS`].
     pub(super) fn admit(
         &mut self,
         challenge: AuthChallenge,
@@ -111,7 +112,7 @@ impl ReplayGuard {
     /// Whether the clock has gone back so far that the floor rejects new requests, or will once it has risen.
     fn needs_new_challenge(&self, now: UnixMillis) -> bool {
         let is_near_floor = now.saturating_sub(self.floor_ms) <= MAX_CLOCK_SKEW_MS;
-        self.latest_clock_ms - now > if is_near_floor { CLOCK_JITTER_MS } else { MAX_CLOCK_SKEW_MS }
+        self.latest_clock_ms - now > if is_near_floor { TOLERATED_STEP_MS } else { MAX_CLOCK_SKEW_MS }
     }
 }
 
