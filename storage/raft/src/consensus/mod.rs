@@ -125,7 +125,7 @@ pub(crate) fn openraft_config(settings: &RaftSettings) -> Result<openraft::Confi
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(4096),
         // This crate's tests fill the channel, as a disk that hangs for minutes would.
-        notification_channel_size: Some(if cfg!(test) { 2 } else { 4096 }),
+        notification_channel_size: Some(if cfg!(test) { 8 } else { 4096 }),
         state_machine_channel_size: Some(256),
         // Replicate an entry to the followers while the leader's own disk is still writing it.
         broadcast_submitted_on_append: Some(true),
