@@ -61,6 +61,18 @@ impl VolumeFile {
         out
     }
 
+    /// Returns the first offset from `offset` on that holds data. Preallocated pages count as holes, as in ext4 and XFS.
+    pub fn find_data(&self, offset: u64) -> Option<u64> {
+        let (page, _) = self.current.pages.range(offset / PAGE_LEN..).next()?;
+        Some(offset.max(page * PAGE_LEN)).filter(|start| *start < self.current.len)
+    }
+
+    /// Returns the first offset from `offset` on that is in a hole or at the end, unless `offset` is outside the file.
+    pub fn find_hole(&self, offset: u64) -> Option<u64> {
+        let page = (offset / PAGE_LEN..).find(|page| !self.current.pages.contains_key(page))?;
+        (offset < self.current.len).then(|| (page * PAGE_LEN).clamp(offset, self.current.len))
+    }
+
     /// Writes as much of `data` as fits into the file's own pages and `free_pages` more. Returns the bytes written.
     pub fn write(&mut self, offset: u64, data: &[u8], mode: IoMode, free_pages: u64) -> usize {
         let max_pages = self.allocated_pages + free_pages;

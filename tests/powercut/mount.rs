@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 use fuser::{
     BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    TimeOrNow, WriteFlags,
 };
 use parking_lot::{Mutex, MutexGuard};
 use rand::SeedableRng;
@@ -18,7 +18,7 @@ use rand::rngs::StdRng;
 use rustix::fs::OFlags;
 
 use super::faults::{FaultInjector, IoOperation};
-use super::file::{IoMode, PAGE_LEN};
+use super::file::{IoMode, PAGE_LEN, VolumeFile};
 use super::spindle::{DiskAccess, DiskTiming, HardDiskActivity, SpindleModel};
 use super::volume::{CAPACITY_PAGES, FsError, InodeAttributes, MemoryVolume};
 
@@ -416,6 +416,16 @@ impl Filesystem for FuseVolume {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let free_pages = self.volume.lock().free_pages();
         reply.statfs(CAPACITY_PAGES, free_pages, free_pages, 1 << 20, 1 << 20, 4096, 255, 4096);
+    }
+
+    fn lseek(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        // The kernel handles all seeks but those for data and for holes.
+        let find = if whence == libc::SEEK_DATA { VolumeFile::find_data } else { VolumeFile::find_hole };
+        match self.volume.lock().file(inode.0).map(|file| find(file, offset.cast_unsigned())) {
+            Ok(Some(found)) => reply.offset(found.cast_signed()),
+            Ok(None) => reply.error(Errno::ENXIO),
+            Err(error) => reply.error(error.into()),
+        }
     }
 
     fn fallocate(

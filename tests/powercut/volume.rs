@@ -378,7 +378,7 @@ impl MemoryVolume {
         }
     }
 
-    fn file(&self, inode: u64) -> Result<&VolumeFile, FsError> {
+    pub fn file(&self, inode: u64) -> Result<&VolumeFile, FsError> {
         match &self.inode(inode)?.content {
             InodeContent::File(file) => Ok(file),
             InodeContent::Directory(_) => Err(FsError::IsADirectory),

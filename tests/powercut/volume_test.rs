@@ -40,6 +40,21 @@ fn synced_data_survives_every_power_cut() {
 }
 
 #[test]
+fn punched_and_preallocated_pages_are_holes() {
+    let mut volume = MemoryVolume::default();
+    let inode = file(&mut volume);
+    let len = 3 * PAGE_LEN + 10;
+    volume.allocate(inode, 0..8 * PAGE_LEN).unwrap();
+    volume.write(inode, PAGE_LEN, &vec![7; (len - PAGE_LEN) as usize], Buffered).unwrap();
+    volume.punch_hole(inode, 2 * PAGE_LEN..3 * PAGE_LEN).unwrap();
+    let file = volume.file(inode).unwrap();
+    let offsets = [5, PAGE_LEN + 5, 2 * PAGE_LEN + 5, 3 * PAGE_LEN + 5];
+    assert_eq!(offsets.map(|at| file.find_data(at).unwrap()), [PAGE_LEN, offsets[1], 3 * PAGE_LEN, offsets[3]]);
+    assert_eq!(offsets.map(|at| file.find_hole(at).unwrap()), [5, 2 * PAGE_LEN, offsets[2], len]);
+    assert_eq!((file.find_data(len), file.find_hole(len)), (None, None));
+}
+
+#[test]
 fn unsynced_pages_survive_or_are_lost_independently() {
     let mut volume = MemoryVolume::default();
     let inode = file(&mut volume);
